@@ -249,3 +249,12 @@ tests:
       - eval_time: 29m
         expr: 'count(ALERTS{alertname="TollgateDiskReadErrors",alertstate="firing"})'
         exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_corrupt_partitions{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateCorruptData",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]

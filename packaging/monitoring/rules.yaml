@@ -131,6 +131,13 @@ groups:
           summary: "{{ $labels.instance }} cannot read some of its data files."
           description: "Calls and queries that need those rows fail. Check the server log and the disk."
           runbook: "docs/operations/runbooks.md#tollgatediskreaderrors"
+      - alert: TollgateCorruptData
+        expr: tollgate_corrupt_partitions > 0 or increase(tollgate_partition_repairs_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt data."
+          description: "Check the disk. A cluster member repairs itself; a standalone node needs a backup."
+          runbook: "docs/operations/runbooks.md#tollgatecorruptdata"
       - alert: TollgateSlowCalls
         expr: histogram_quantile(0.99, rate(tollgate_call_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -142,6 +142,7 @@ fn reasons(health: &Health) -> Vec<String> {
     let conditions = [
         health.outage.as_ref().map(|reason| format!("no decisions are being made: {reason}")),
         health.progress_problem.clone(),
+        health.corruption.clone(),
         health.writes_refused.as_ref().map(|reason| format!("writes are rejected: {reason}")),
         health.clock_warning.clone(),
         is_follower.then(|| "this node is not the leader (see `tollgate cluster status`)".to_string()),

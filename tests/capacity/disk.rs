@@ -1,5 +1,8 @@
 //! The disk tier under kills, corruption, memory pressure, erasure and snapshot transfer.
 
+mod repair;
+mod space;
+
 use crate::support::{
     Server, Settings,
     cluster::{self, Cluster, run_cli},

@@ -54,6 +54,8 @@ pub struct Heartbeat {
     pub is_applying: bool,
     /// Whether one of its components is stalled, so that calls would hang.
     pub is_blocked: bool,
+    /// Whether its disk is nearly full.
+    pub is_disk_critical: bool,
     /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).
@@ -104,6 +106,9 @@ pub enum Ineligibility {
     /// It is about to stop.
     #[error("it is drained")]
     Drain,
+    /// It cannot read some of its rows.
+    #[error("its data is corrupt")]
+    Corruption,
 }
 
 /// Checksums of the rows of one partition.

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Component, Consensus, Heartbeat, Ineligibility, LeaderEpoch, LogEvent, MembershipError, Now, TICK_MS,
+    Component, Consensus, Heartbeat, Ineligibility, Integrity, LeaderEpoch, LogEvent, MembershipError, Now,
+    TICK_MS,
 };
 
 /// Maximum tolerated clock skew between members.
@@ -80,6 +81,8 @@ impl Consensus {
             Some(Ineligibility::Drain)
         } else if state.is_low_on_space {
             Some(Ineligibility::Space)
+        } else if self.storage.integrity != Integrity::Intact {
+            Some(Ineligibility::Corruption)
         } else if self.exceeds_limit(Component::Log) {
             Some(Ineligibility::Disk)
         } else {
@@ -239,7 +242,16 @@ impl Consensus {
         // A stalled disk is left to `healthier_successor`, which compares it with the followers' disks.
         let should_hand_over =
             self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
-        let any_successor = || if should_hand_over { self.successor(None).ok() } else { None };
+        let any_successor = || {
+            if self.has_failed_partition() {
+                // This node cannot serve at all, so even a full or drained member is a better leader.
+                self.best_follower(|_, heartbeat| heartbeat.impediment != Some(Ineligibility::Clock))
+            } else if should_hand_over {
+                self.successor(None).ok()
+            } else {
+                None
+            }
+        };
         if self.ticks >= self.leadership.next_handover_tick
             && let Some(successor) = self.healthier_successor().or_else(any_successor)
         {
@@ -369,6 +381,7 @@ impl Consensus {
             && !self.replica.is_transferring()
             && self.replica.members().has_voter(self.replica.member())
             && !self.leadership.has_commit_timed_out
+            && !self.has_failed_partition()
             && !self.is_stalled(Component::Peers)
             && self.leadership.clock_skew_ticks < CLOCK_SKEW_TICKS
     }

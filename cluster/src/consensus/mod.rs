@@ -19,6 +19,7 @@
 //! - `staleness`: the age of a follower's data.
 //! - `progress`: detection of stalled and slow components.
 //! - `recovery`: rejoining after log truncation.
+//! - `storage`: corrupt data and low disk space.
 //! - `view`: cluster status for other components.
 
 mod digests;
@@ -32,6 +33,7 @@ mod purge;
 mod recovery;
 mod snapshots;
 mod staleness;
+mod storage;
 mod view;
 
 use std::collections::BTreeMap;
@@ -53,6 +55,7 @@ pub use members::{MembershipError, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
 pub use purge::UnpurgedMember;
 pub use staleness::Staleness;
+pub use storage::Integrity;
 pub use view::{ClusterView, MemberView, Role};
 
 /// The ID of the Raft group shared by all partitions.
@@ -200,6 +203,7 @@ pub struct Consensus {
     leadership: leadership::LeadershipState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
+    storage: storage::StorageState,
 }
 
 impl Consensus {
@@ -255,6 +259,7 @@ impl Consensus {
             leader_heartbeats: staleness::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
+            storage: storage::StorageState::default(),
         })
     }
 
@@ -395,8 +400,9 @@ impl Consensus {
             committed_index: self.replica.committed_index(),
             log: self.log_status(),
             is_receiving: self.snapshots.is_receiving(),
-            is_applying: self.is_applying || self.is_blocked(),
+            is_applying: self.is_applying || self.is_blocked() || self.has_failed_partition(),
             is_blocked: self.is_blocked(),
+            is_disk_critical: self.storage.is_disk_critical,
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Consensus, InvalidReplica, SnapshotOffer, TICK_MS};
+use super::{Consensus, Ineligibility, InvalidReplica, SnapshotOffer, TICK_MS};
 use crate::log::{Membership, SnapshotMeta};
 use crate::replica::{RaftMessage, Replica};
 
@@ -101,13 +101,17 @@ impl Consensus {
         }
 
         // Raft must be able to offer the newest snapshots before the entries that they replace are dropped.
-        if self.snapshots.newest_index.is_some() {
+        if self.snapshots.newest_index.is_some() || self.storage.is_log_pinned {
             return;
         }
         let Some((index, since_bytes)) = self.snapshots.pending_compaction else { return };
 
+        // A stalled follower must not keep this node from freeing disk space.
+        let is_low = self.ineligibility() == Some(Ineligibility::Space);
+        let is_stalled = |member: u64| self.peers[&member].heartbeat.progress_problem().is_some();
+        let is_awaited = |member: u64| self.is_alive(member) && !(is_low && is_stalled(member));
         let is_needed =
-            self.replica.peers().iter().any(|peer| self.is_alive(peer.member) && peer.matched < index);
+            self.replica.peers().iter().any(|peer| peer.matched < index && is_awaited(peer.member));
         if is_needed && self.replica.appended_bytes() - since_bytes < RETAINED_FOR_FOLLOWER_BYTES_MAX {
             return;
         }

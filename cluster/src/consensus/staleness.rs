@@ -27,10 +27,12 @@ pub(super) struct LeaderHeartbeats {
 }
 
 impl Consensus {
-    /// Returns the replica's staleness, or `None` if it has not caught up with a leader since startup.
+    /// Returns the replica's staleness, or `None` if it has not caught up with a leader since startup or
+    /// a partition has failed.
     #[must_use]
     pub fn staleness(&self, monotonic_us: u64) -> Option<Staleness> {
-        let LeaderCommit { index, sent_us } = self.leader_heartbeats.reached?;
+        let LeaderCommit { index, sent_us } =
+            self.leader_heartbeats.reached.filter(|_| !self.has_failed_partition())?;
         Some(Staleness { index, age_us: monotonic_us.saturating_sub(sent_us) })
     }
 

@@ -45,6 +45,12 @@ impl RecoveredGroup {
         self.state.last_index()
     }
 
+    /// Returns whether the group had several members at any point of this log.
+    pub fn has_peers(&self) -> bool {
+        self.start().is_some_and(|start| !start.members.is_single_member())
+            || self.state.entries.iter().any(|entry| entry.entry_type != EntryType::EntryNormal)
+    }
+
     /// Returns the stored commit index. Later entries may also be committed.
     #[must_use]
     pub fn committed_index(&self) -> u64 {
@@ -299,7 +305,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     }
 
     while spares.ready_count() < config.spares_at_open {
-        spares.begin(config.segment_bytes)?.fill()?;
+        spares.begin(&*disk, config.segment_bytes)?.fill()?;
     }
 
     let writer = LogWriter::new(config, metadata, spares, receipt);

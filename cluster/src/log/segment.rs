@@ -85,10 +85,10 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64) -> Result<NewSpare, LogError> {
+    pub(super) fn begin(self: &Arc<Self>, disk: &dyn Disk, segment_bytes: u64) -> Result<NewSpare, LogError> {
         let number = self.new_number();
         let path = self.path(number);
-        let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
+        let file = disk.create(&path).map_err(LogError::io("create", &path))?;
         Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
     }
 
@@ -225,13 +225,13 @@ mod tests {
         disk.create_dir(directory).unwrap();
 
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
-        let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();
+        let half = pool.begin(&*disk, 1 << 20).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
 
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
 
-        pool.begin(1 << 20).unwrap().fill().unwrap();
+        pool.begin(&*disk, 1 << 20).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{DatabaseId, FORMAT_VERSION, planted_bug::PlantedBug};
 use std::{path::PathBuf, sync::Arc};
-use tollgate_disk::DiskFile;
+use tollgate_disk::{Disk, DiskFile};
 
 /// The point at which an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -432,14 +432,20 @@ impl SegmentPreallocator {
         self.spares.remove_discarded()
     }
 
-    /// Starts preallocating a spare segment.
+    /// Removes all spares to free disk space.
+    pub fn remove_all(&self) -> Result<(), LogError> {
+        self.spares.discard_all();
+        self.spares.remove_discarded()
+    }
+
+    /// Starts preallocating a spare segment through `disk`. The log's own handle may wait for free space.
     ///
     /// # Errors
     ///
     /// Fails if the file cannot be created. Unlike other log errors, this is not fatal: without a spare, the
     /// writer creates the segment itself.
-    pub fn begin(&self) -> Result<NewSpare, LogError> {
-        self.spares.begin(self.config.segment_bytes)
+    pub fn begin(&self, disk: &dyn Disk) -> Result<NewSpare, LogError> {
+        self.spares.begin(disk, self.config.segment_bytes)
     }
 }
 

@@ -17,7 +17,7 @@ mod start;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
-use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
+use raft::{GetEntriesContext, ProgressState, RawNode, SnapshotStatus, StateRole, Storage as _};
 use thiserror::Error;
 
 use crate::log::{LogStart, LogView, Membership, SnapshotMeta, checksum};
@@ -208,6 +208,25 @@ impl Replica {
     pub fn term_of(&self, index: u64) -> Option<u64> {
         // raft-rs returns term 0 for an index outside the log.
         self.node.raft.raft_log.term(index).ok().filter(|&term| term != 0)
+    }
+
+    /// Implements [`Consensus::read_log`](crate::consensus::Consensus::read_log).
+    pub(crate) fn read_log(&self, first: u64, last: u64) -> Option<Vec<(Position, Bytes)>> {
+        const ENTRIES_MAX: u64 = 256;
+        const BYTES_MAX: u64 = 1 << 20;
+
+        if first > last || last > self.delivered_index {
+            return None;
+        }
+
+        let end = (last + 1).min(first + ENTRIES_MAX);
+        let entries =
+            self.node.store().entries(first, end, BYTES_MAX, GetEntriesContext::empty(false)).ok()?;
+        let convert = |entry: Entry| {
+            let position = Position { term: entry.term, index: entry.index };
+            (position, if entry.entry_type == EntryType::EntryNormal { entry.data } else { Bytes::new() })
+        };
+        Some(entries.into_iter().map(convert).collect())
     }
 
     /// Returns the total payload size of all entries recovered or appended since startup. It never decreases.

@@ -74,6 +74,17 @@ impl RetainedSnapshots {
         Ok(previous.filter(|previous| names.contains(&file_name(self.group, previous.index))).cloned())
     }
 
+    /// Makes `newest` the only retained snapshot, and removes the group's other files.
+    pub fn retain_only(
+        &mut self,
+        disk: &dyn Disk,
+        directory: &Path,
+        newest: SnapshotMeta,
+    ) -> Result<(), SnapshotError> {
+        self.snapshots.clear();
+        self.finished(disk, directory, newest).map(drop)
+    }
+
     /// Returns whether a file belongs to this group and can be removed. With `keep_finished`, only unfinished
     /// files qualify.
     fn is_obsolete(&self, name: &str, keep_finished: bool) -> bool {

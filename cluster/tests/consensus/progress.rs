@@ -1,7 +1,9 @@
 //! Replacement of stalled and slow leaders, and stability when no other node would do better.
 
 use super::{Node, Nodes, SECOND};
-use tollgate_cluster::consensus::{Component, Frame, Now, Outage, PROGRESS_CHECK_MS, ReplicatedLog, TICK_MS};
+use tollgate_cluster::consensus::{
+    Component, Frame, Integrity, Now, Outage, PROGRESS_CHECK_MS, ReplicatedLog, TICK_MS,
+};
 use tollgate_cluster::log::LogBatch;
 
 const MONITORED: [Component; 3] = [Component::Network, Component::Executor, Component::Partition];
@@ -187,4 +189,38 @@ fn election_timeout_is_configurable() {
 
     nodes.run(7 * SECOND);
     assert!(nodes.leader().is_some());
+}
+
+#[test]
+fn member_with_the_best_integrity_leads() {
+    use Integrity::{Corrupt, Failed, Intact};
+
+    for (members, leader) in [
+        ([Corrupt, Corrupt, Intact], Some(2)),
+        ([Failed, Corrupt, Failed], Some(1)),
+        ([Corrupt; 3], Some(0)),
+        ([Failed; 3], None),
+    ] {
+        let mut nodes = Nodes::three();
+        for (index, integrity) in members.into_iter().enumerate().rev() {
+            nodes.0[index].consensus.set_integrity(integrity);
+            nodes.load(2);
+        }
+
+        assert_eq!(
+            nodes.0.iter().position(|node| node.consensus.leader_epoch().is_some()),
+            leader,
+            "{members:?}"
+        );
+    }
+}
+
+#[test]
+fn full_followers_matter_only_if_the_quorum_needs_them() {
+    let mut nodes = Nodes::three();
+    for follower in [1, 2] {
+        nodes.0[follower].consensus.set_disk_critical(true);
+        nodes.load(1);
+        assert_eq!(nodes.0[0].consensus.full_quorum_member().is_some(), follower == 2);
+    }
 }

@@ -25,6 +25,8 @@ pub struct Health {
     pub outage: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_problem: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corruption: Option<String>,
     #[serde(flatten)]
     pub time: NodeTime,
     pub version: String,
@@ -102,6 +104,7 @@ async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Js
         deciding: service.outage.is_none(),
         outage: service.outage,
         progress_problem: service.progress_problem.map(str::to_string),
+        corruption: service.scrub.corruption,
         time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION").to_string(),
         uptime_s: service.uptime_s,
@@ -130,6 +133,7 @@ pub(crate) async fn show_recovering(
         deciding: false,
         outage: Some("this node is recovering its data".to_string()),
         progress_problem: None,
+        corruption: None,
         time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION").to_string(),
         uptime_s: progress.started.elapsed().as_secs(),

@@ -63,14 +63,14 @@ pub(crate) fn recover(data_dir: &Path, partitions: u16) -> Result<Vec<Partition>
     let recovery =
         Recovery { partitions, initial: Arc::default(), snapshots, progress: &RecoveryProgress::default() };
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-    let (_, log) = log_repair::open_log(&data_dir.join("log"), &config, &recovery)?;
+    let (_, log) = log_repair::open_log(&recovery.snapshots.disk, &data_dir.join("log"), &config, &recovery)?;
     Ok(recovery.run(&log, log.last_index())?.partitions)
 }
 
 pub(crate) fn snapshots(data_dir: &Path) -> SnapshotDirectory {
     /// The memory limit from which the disk tier sizes its caches and replay buffers.
     const MEMORY_BYTES: u64 = 512 << 20;
-    SnapshotDirectory::open(data_dir.join("snapshots"), DatabaseId::UNKNOWN, MEMORY_BYTES)
+    SnapshotDirectory::open(data_dir.join("snapshots"), DatabaseId::UNKNOWN, MEMORY_BYTES, Default::default())
 }
 
 /// Creates an empty log. Its records are durable only after [`LogWriter::sync`].

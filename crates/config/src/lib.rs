@@ -229,6 +229,12 @@ pub struct SnapshotConfig {
     /// Size per partition below which a tiered table stays in memory and in the snapshot file.
     #[serde(deserialize_with = "units::bytes")]
     pub inline_bytes: u64,
+    /// Read rate limit of the scrub, which verifies files in the background. 0 disables it.
+    #[serde(deserialize_with = "units::bytes")]
+    pub scrub_bytes_per_second: u64,
+    /// Pause before each pass of the scrub.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub scrub_pause_ms: u64,
 }
 
 /// Memory allocation settings.
@@ -341,7 +347,13 @@ impl Default for SessionConfig {
 
 impl Default for SnapshotConfig {
     fn default() -> SnapshotConfig {
-        SnapshotConfig { log_bytes: 2 << 30, bytes_per_second: 200 << 20, inline_bytes: 64 << 10 }
+        SnapshotConfig {
+            log_bytes: 2 << 30,
+            bytes_per_second: 200 << 20,
+            inline_bytes: 64 << 10,
+            scrub_bytes_per_second: 4 << 20,
+            scrub_pause_ms: 60_000,
+        }
     }
 }
 

@@ -49,6 +49,11 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send + Sync {
     /// Writes all of `bytes` at `offset`, extending the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Allocates space for a range without changing the file's length, if the file system supports that.
+    fn allocate(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Fills `buffer` from `offset`. Fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     /// Makes the content durable (`fdatasync`). After an error, data written since the last successful sync

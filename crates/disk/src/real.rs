@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -117,6 +118,20 @@ impl Disk for RealDisk {
 impl DiskFile for RealFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
+    }
+
+    #[allow(unsafe_code, reason = "the standard library does not expose `fallocate`")]
+    fn allocate(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        let descriptor = self.0.as_raw_fd();
+        // SAFETY: the call takes only integers, and the descriptor is open while `self` lives.
+        if unsafe { libc::fallocate(descriptor, libc::FALLOC_FL_KEEP_SIZE, offset as i64, bytes as i64) } == 0
+        {
+            return Ok(());
+        }
+
+        // After any other failure, the write allocates the space or reports the problem.
+        let error = io::Error::last_os_error();
+        if matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT)) { Err(error) } else { Ok(()) }
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {

@@ -188,6 +188,10 @@ impl Job {
         // Pending rollbacks and committed blocks must take effect before anything reads the stores.
         for id in self.held.iter() {
             self.partition(id).catch_up()?;
+            // This node may have been elected before consensus learned of the failure.
+            if self.partition(id).has_failed() {
+                self.leader_epoch = None;
+            }
         }
 
         let mut assignments = take(&mut self.assignments);

@@ -70,6 +70,7 @@ impl CallOutcome {
 pub struct Partition {
     pub id: PartitionId,
     is_serving: bool,
+    has_failed: bool,
     store: Store,
     /// The catalog that expiry and the high watermarks were last updated for.
     catalog: Arc<Catalog>,
@@ -161,6 +162,7 @@ impl Partition {
         Partition {
             id,
             is_serving: false,
+            has_failed: false,
             catalog: store.catalog().clone(),
             block_fingerprint: store.fingerprint(),
             store,
@@ -184,6 +186,18 @@ impl Partition {
     /// Returns whether the partition accepts calls.
     pub fn is_serving(&self) -> bool {
         self.is_serving
+    }
+
+    /// Returns whether the store has stopped following the log. Until it is replaced, the partition runs no
+    /// calls and provides no read snapshots.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Records that the store lacks committed changes.
+    pub fn fail(&mut self) {
+        self.has_failed = true;
+        self.is_serving = false;
     }
 
     pub fn store(&self) -> &Store {

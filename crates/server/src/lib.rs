@@ -55,6 +55,7 @@ use tollgate_node::{
     runtime::{
         clock_monitor::ClockMonitor,
         directory::DataDirectory,
+        disk_space::{DiskSpace, Writer},
         executor::{self, ExecutorContext},
         executors::Executors,
         log_end, log_repair, log_thread,
@@ -347,20 +348,28 @@ struct NodeData {
 const RECENT_LOG_BYTES: usize = 64 << 20;
 
 fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgress) -> Result<NodeData> {
-    let snapshots =
-        SnapshotDirectory::open(directory.snapshots(), directory.database(), config.limits.memory_bytes);
-    snapshots.tier.reserve_disk_space(config.limits.disk_free_bytes);
+    let space = Arc::new(DiskSpace::new(&config.data_dir, config.limits.disk_free_bytes));
+    space.refill_reserve();
 
+    let log_disk = space.disk(Writer::Log);
+    let log_config = log_config(config, directory, &space);
+    let snapshots = SnapshotDirectory::open(
+        directory.snapshots(),
+        directory.database(),
+        config.limits.memory_bytes,
+        space,
+    );
     let recent_log_bytes = RECENT_LOG_BYTES.min(snapshots.tier.memory_limit_bytes as usize / 16);
     // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
-    let (mut writer, log) =
-        log_repair::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
+    let (mut writer, log) = log_repair::open_log(&log_disk, &directory.log(), &log_config, &recovery)?;
     log_end::check(&config.data_dir, log.last_index())?;
 
-    // A standalone node commits its entire log as soon as it becomes leader.
-    let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
-    let state = recovery.run(&log, through_index)?;
+    let state = match directory.member {
+        Some(_) => recovery.run_as_member(&log, log.committed_index())?,
+        // A standalone node commits its entire log as soon as it becomes leader.
+        None => recovery.run(&log, log.last_index())?,
+    };
 
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
     let member_config = MemberConfig {
@@ -488,6 +497,7 @@ impl Threads {
             RecoveryMetrics { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
         let transport = peers.zip(core.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
             relays,
+            board: board.clone(),
             config: config.clone(),
             cluster,
             socket,
@@ -499,7 +509,11 @@ impl Threads {
             retention: retention.clone(),
         });
 
-        let source = snapshot_source(&core, &writer);
+        for partition in &partitions {
+            board.publish(partition, false);
+        }
+
+        let source = snapshot_source(&core, &writer, files.directory.tier.space.clone());
         let growth = LogGrowth::new(report.log_bytes);
         let threads = Threads {
             log: start_log(&core, writer, log_requests)?,
@@ -514,7 +528,7 @@ impl Threads {
     }
 }
 
-fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
+fn snapshot_source(core: &Core, writer: &LogWriter, space: Arc<DiskSpace>) -> SnapshotSource {
     let router = core.router.clone();
     let tiered_tables = move || {
         let registry = router.registry();
@@ -527,6 +541,7 @@ fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
         board: core.board.clone(),
         replication: core.replication.clone(),
         spares: writer.preallocator(),
+        space,
         backpressure: core.router.backpressure.clone(),
         tiered_tables: Box::new(tiered_tables),
     }
@@ -600,7 +615,7 @@ fn start_executors(
     executor::start(engine, Box::new(replication.clone()), context)
 }
 
-fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
+fn log_config(config: &Config, directory: &DataDirectory, space: &DiskSpace) -> log::LogConfig {
     let durability = match config.durability {
         Durability::Sync => log::Durability::Sync,
         Durability::Async => log::Durability::Async,
@@ -611,7 +626,10 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
         segment_bytes: config.log.segment_bytes,
         durability,
         spares_max: defaults.spares_max.max(config.log.ready_segments),
-        spares_at_open: config.log.ready_segments,
+        spares_at_open: config
+            .log
+            .ready_segments
+            .min((space.available_bytes() / config.log.segment_bytes) as usize),
         replicated_group: config.cluster.is_enabled().then_some(GROUP),
         database: directory.database(),
     }
@@ -626,12 +644,26 @@ async fn report_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progre
 }
 
 /// Periodically checks resource usage, clocks, the pause state and configuration changes.
-async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_tasks: Arc<LeaderTasks>) {
+async fn run_maintenance(
+    space: Arc<DiskSpace>,
+    core: Arc<Core>,
+    process: Arc<ProcessMonitor>,
+    leader_tasks: Arc<LeaderTasks>,
+) {
     let mut ticker = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
     loop {
-        ticker.tick().await;
-        check_usage(&core, process.usage(), &mut buffers);
+        let is_tick = tokio::select! {
+            _ = ticker.tick() => true,
+            () = space.consumed.notified(), if core.router.writes_refused().is_none() => false,
+        };
+        if is_tick || space.available_bytes() == 0 {
+            check_usage(&core, &space, process.usage(), &mut buffers);
+        }
+        if !is_tick {
+            continue;
+        }
+
         process.sample_growth(&core.router.registry());
         core.clock.check(&core.replication, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
@@ -643,7 +675,7 @@ async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_t
 }
 
 /// Compares memory and disk usage with the limits and enables or disables writes accordingly.
-fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffers) {
+fn check_usage(core: &Core, space: &DiskSpace, usage: usage::Usage, buffers: &mut usage::WriteBuffers) {
     let limits = &core.config.limits;
     let before = core.router.writes_refused();
     let limit = usage::memory_max(usage, limits.memory_bytes);
@@ -659,8 +691,17 @@ fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffe
     let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
 
     let reason =
-        |limit| usage::write_rejection_reason(usage, limit, limits.disk_free_bytes, before.is_some());
+        |limit| usage::write_rejection_reason(usage, limit, space.free_bytes_min(), before.is_some());
     let rejection = reason(limit + excess_max).and_then(|_| reason(limit));
+
+    let full_peer = core.replication.change(|consensus| {
+        consensus.set_disk_critical(usage.disk_free_bytes < space.critical_bytes());
+        consensus.full_quorum_member()
+    });
+    let rejection = rejection.or_else(|| {
+        full_peer.map(|name| format!("disk: node {name} is nearly full, and the quorum needs it"))
+    });
+
     let would_refill =
         buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, core.board.row_bytes());
 

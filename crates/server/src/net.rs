@@ -169,7 +169,12 @@ fn spawn_tasks(
     tollgate_api_http_admin::add_routes(&mut routes, &http_context, &admin);
 
     let mut sources = JoinSet::new();
-    tokio::spawn(run_maintenance(core.clone(), services.status.process.clone(), leader_tasks.clone()));
+    tokio::spawn(run_maintenance(
+        services.rules.disk_tier.space.clone(),
+        core.clone(),
+        services.status.process.clone(),
+        leader_tasks.clone(),
+    ));
     tokio::spawn(system_state.clone().watch());
     sources.spawn(tollgate_api_volt::serve(volt, volt_context, system_state.clone()));
     sources.spawn(tollgate_api_http::serve(http, http_context, routes));

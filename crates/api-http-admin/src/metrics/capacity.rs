@@ -38,6 +38,13 @@ pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
     out.counter("tollgate_disk_tier_stalled_seconds_total", "Time that writes have waited for a flush.")
         .value(tier.stalled_ms as f64 / 1e3);
 
+    let scrub = &status.service.scrub;
+    out.counter("tollgate_scrubbed_bytes_total", "Bytes verified by the scrub.").value(scrub.scrubbed_bytes);
+    out.gauge("tollgate_corrupt_partitions", "Partitions with corrupt or unreadable files.")
+        .value(scrub.corrupt_partitions);
+    out.counter("tollgate_partition_repairs_total", "Partitions repaired from another node.")
+        .value(scrub.repairs);
+
     let mut full = out.gauge(
         "tollgate_time_until_full_seconds",
         "Projected time until writes are rejected, by resource; +Inf if the data is not growing.",

@@ -14,6 +14,7 @@ const IMPEDIMENTS = {
   clock: ["has clock skew", "Synchronize its clock. It cannot be the leader until then."],
   space: ["is low on memory or disk space", "Free up space. It cannot be the leader until then."],
   drain: ["is drained", "Stop it, or restart it to return it to service."],
+  corruption: ["has corrupt data", "Check its disk. It repairs itself from another node."],
 };
 
 export const isMember = ({ role }) => ["leader", "follower", "learner"].includes(role);
@@ -24,6 +25,8 @@ export function issuesOf(status) {
     ...clusterIssues(status.cluster),
     ...nodeIssues(status),
     ...diskTierIssues(status.disk_tier),
+    status.service.scrub?.corruption &&
+      critical("This node has corrupt data.", status.service.scrub.corruption),
     ...outageIssues(status),
     ...backupIssues(status.backup),
     ...exportIssues(exportsOf(status.exports)),

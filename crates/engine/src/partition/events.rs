@@ -13,6 +13,7 @@ use crate::{
 use bytes::Bytes;
 use std::mem::take;
 use tollgate_cluster::{consensus::LeaderEpoch, planted_bug::PlantedBug, replica::Position};
+use tollgate_schema::ring::Ring;
 use tollgate_storage::{Savepoint, SliceCursor, tier::DiskError};
 
 /// A log event, narrowed to one partition.
@@ -63,7 +64,7 @@ impl Partition {
     ) {
         self.events.append(events);
         self.events_end = committed;
-        self.is_serving = leader_epoch.is_some();
+        self.is_serving = leader_epoch.is_some() && !self.has_failed;
     }
 
     pub(crate) fn catch_up(&mut self) -> Result<(), FatalError> {
@@ -78,8 +79,18 @@ impl Partition {
                 PartitionEvent::RollBack => self.step_down(),
                 // A snapshot may be ahead of the log.
                 PartitionEvent::Apply(position, _) if position.index <= self.applied.index => {}
+                PartitionEvent::Apply(..) if self.has_failed => {}
                 PartitionEvent::Apply(position, part) => {
-                    self.apply(position, Some(&part.block))?;
+                    match self.apply(position, Some(&part.block)) {
+                        // The block may be partly applied, so it cannot be retried.
+                        Err(error @ FatalError::Disk { .. }) => {
+                            tracing::error!("cannot apply the log: {error}");
+                            self.fail();
+                            continue;
+                        }
+                        outcome => outcome?,
+                    }
+
                     if part.needs_digest
                         && let Some(publish) = &self.digest_publisher
                         && let Ok(Block { timestamp_us, .. }) = block::decode(&part.block)
@@ -170,16 +181,32 @@ impl Partition {
     }
 
     fn install(&mut self, state: PartitionState) {
-        if state.position.index <= self.applied.index {
-            return;
+        if state.position.index > self.applied.index {
+            self.switch_to(Partition::new(self.id, state));
         }
+    }
 
+    /// Replaces a follower's rows with a rebuilt copy. `partitions` is the node's partition count.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the partition is serving, or if the copy has another log position.
+    pub fn replace(&mut self, mut copy: Partition, partitions: u16) {
+        assert!(!self.is_serving, "a leader's partition cannot be replaced");
+        assert_eq!((copy.id, copy.applied.index), (self.id, self.applied.index), "the copy does not match");
+
+        copy.store.set_partition(Ring::new(partitions).into(), self.id);
+        copy.store.enforce_constraints(tollgate_procedures::sql::constraints::compile);
+        self.switch_to(copy);
+    }
+
+    fn switch_to(&mut self, other: Partition) {
         *self = Partition {
             watermarks: self.watermarks.take(),
             digest_publisher: self.digest_publisher.take(),
             sessions_max: self.sessions_max,
             is_serving: self.is_serving,
-            ..Partition::new(self.id, state)
+            ..other
         };
         self.publish_all_high_watermarks();
     }
@@ -202,7 +229,7 @@ impl Partition {
             let snapshot = self.read_snapshot();
             let publish = Box::new(move |position| publish(PositionedSnapshot { position, ..snapshot }));
             self.captures.push(Capture { freshness, publish });
-        } else if freshness == Freshness::Local {
+        } else if freshness == Freshness::Local && !self.has_failed {
             // A follower's store contains only committed data.
             publish(self.read_snapshot());
         }

@@ -7,6 +7,7 @@ use anyhow::Result;
 use crossbeam::channel::{RecvTimeoutError, bounded};
 use std::{sync::Arc, time::Duration};
 use tollgate_engine::partition::{PositionedSnapshot, Publish};
+use tollgate_storage::tier::DiskError;
 use tollgate_sys::threads::lower_priority;
 
 /// Starts the digest thread, which exits once all clones of the returned callback are dropped. Each partition
@@ -21,7 +22,8 @@ pub fn start(replication: Replication, executors: Executors, interval: Duration)
             match views.recv_timeout(interval / u32::from(executors.partitions())) {
                 Ok(view) => {
                     partition = (view.partition + 1) % executors.partitions();
-                    let digest = view.digest();
+                    // A failed read skips this comparison. The disk tier reports any corruption.
+                    let Ok(digest) = DiskError::catch(|| view.digest()) else { continue };
                     replication.change(|consensus| consensus.publish_digest(digest))?;
                 }
                 // Followers and stopped executors ignore this request.

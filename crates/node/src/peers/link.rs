@@ -65,6 +65,8 @@ pub(super) enum Purpose {
     Frames,
     /// The latest snapshot of a partition, sent to the connecting node.
     Snapshot(PartitionId),
+    /// Like `Snapshot`, but the snapshot is taken first. A `null` message announces that it is ready.
+    Repair(PartitionId),
 }
 
 impl Greeting {

@@ -23,7 +23,7 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep_until, timeout},
 };
-use tollgate_cluster::{consensus::SnapshotOffer, snapshot};
+use tollgate_cluster::snapshot;
 use tollgate_disk::{DataFile, DiskFile};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::clock;
@@ -76,9 +76,14 @@ impl Transfers {
         while !data_files.is_empty()
             && let Some(id) = link.receive_json::<Option<u64>>().await?
         {
-            let wanted = data_files.iter().find(|file| file.id == id).context("unknown data file")?;
-            let files = self.snapshots.tier.files.clone();
-            let file = spawn_blocking(move || files.disk.open(&files.path(partition.into(), id))).await??;
+            let wanted = *data_files.iter().find(|file| file.id == id).context("unknown data file")?;
+            let tier = self.snapshots.tier.clone();
+            let open = move || {
+                // The receiver verifies the file too, but only this node can repair it.
+                tier.verify(partition.into(), wanted)?;
+                tier.files.disk.open(&tier.files.path(partition.into(), id))
+            };
+            let file = spawn_blocking(open).await??;
             self.send_range(file, 0..wanted.bytes, &mut link).await?;
         }
 
@@ -116,7 +121,7 @@ impl Transfers {
     pub(super) async fn receive(
         &self,
         partition: PartitionId,
-        offer: SnapshotOffer,
+        member: u64,
         in_use: Option<PathBuf>,
         mut link: Link,
     ) -> Result<Download> {
@@ -125,7 +130,7 @@ impl Transfers {
 
         // Files with the same name on different members hold the same rows but different bytes, so resume
         // only from the same member.
-        let name = format!("{name}.{}{PART_SUFFIX}", offer.member);
+        let name = format!("{name}.{member}{PART_SUFFIX}");
         let snapshots = self.snapshots.clone();
         let path = self.snapshots.path.join(&name);
         let (file, offset) =
@@ -231,7 +236,7 @@ impl Transfers {
         adopted
     }
 
-    async fn call_snapshot_thread<T>(
+    pub(super) async fn call_snapshot_thread<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
     ) -> Result<T> {

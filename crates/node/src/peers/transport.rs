@@ -4,6 +4,8 @@
 //! A node opens two write-only connections to each peer: one for log entries and one for small, urgent
 //! frames, so that a large round cannot delay heartbeats. Frames are dropped while a peer is disconnected.
 
+mod repair;
+
 use super::{
     admission::{Admission, Slot},
     cluster::{Cluster, TICK},
@@ -20,6 +22,7 @@ use crate::{
         directory::{self, MemberIdentity},
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
+        status_board::StatusBoard,
         thread::{guarded, join, spawn},
     },
 };
@@ -60,6 +63,7 @@ const ABSENT_PASSES_MAX: u32 = 10;
 pub struct TransportParts {
     pub config: Arc<Config>,
     pub cluster: Arc<Cluster>,
+    pub board: Arc<StatusBoard>,
     pub socket: TcpSocket,
     pub send_queues: Arc<SendQueues>,
     pub offers: mpsc::UnboundedReceiver<SnapshotOffer>,
@@ -85,6 +89,9 @@ struct Transport {
     /// Limits authenticated connections.
     connections: Semaphore,
     transfers: Transfers,
+    /// Held while snapshots are downloaded, because a download removes the partial files of all others.
+    download: tokio::sync::Mutex<()>,
+    board: Arc<StatusBoard>,
     backpressure: Arc<Backpressure>,
     retention: Arc<RwLock<Retention>>,
     send_queues: Arc<SendQueues>,
@@ -97,6 +104,7 @@ impl PeersThread {
         let TransportParts {
             config,
             cluster,
+            board,
             socket,
             send_queues,
             offers,
@@ -113,6 +121,8 @@ impl PeersThread {
             listener.with_context(|| listeners::address_in_use(config.cluster.listen, "cluster.listen"))?;
 
         let transport = Arc::new(Transport {
+            board,
+            download: tokio::sync::Mutex::default(),
             relays,
             backpressure,
             connections: Semaphore::new(limits::PEER_CONNECTIONS_MAX),
@@ -139,6 +149,7 @@ impl PeersThread {
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
                 tokio::spawn(transport.clone().handle_offers(offers));
+                tokio::spawn(transport.clone().run_repairs());
 
                 let _ = stopped.await;
             });
@@ -310,6 +321,7 @@ impl Transport {
         match (greeting.purpose, self.identify_peer(greeting)) {
             (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
             (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,
+            (Purpose::Repair(partition), Some(_)) => self.serve_repair(partition, link).await,
             (Purpose::Nothing, _) | (_, None) => Ok(()),
         }
     }
@@ -354,6 +366,7 @@ impl Transport {
     }
 
     async fn fetch(self: Arc<Self>, offer: SnapshotOffer) {
+        let _download = self.download.lock().await;
         let outcome = self.fetch_all(offer).await;
         if let Err(error) = &outcome {
             tracing::warn!("snapshot transfer failed and will be retried: {error:#}");
@@ -374,7 +387,7 @@ impl Transport {
             let in_use = last.as_ref().map(|last| last.path.clone());
             let receive = async {
                 let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
-                self.transfers.receive(partition, offer, in_use, link).await
+                self.transfers.receive(partition, offer.member, in_use, link).await
             };
             // `try_join!` would abandon an adoption that the snapshot thread is still performing.
             let (adopted, next) = tokio::join!(adopt(last), receive);

@@ -169,7 +169,11 @@ fn ensure_not_copy(directory: &Path) -> Result<()> {
         path.display()
     );
 
-    refresh_copy_marker(directory)
+    match refresh_copy_marker(directory) {
+        // The previous marker is still valid, and the running node refreshes it periodically.
+        Err(error) if error.downcast_ref().is_some_and(super::disk_space::is_full) => Ok(()),
+        outcome => outcome,
+    }
 }
 
 /// Recreates the copy marker. This ensures that restoring an older copy replaces the marker, even with a tool

@@ -6,7 +6,7 @@
 pub(super) mod compactor;
 mod writer;
 
-use super::snapshot_thread::log_reserve_bytes;
+use super::disk_space::{DiskSpace, Writer};
 use anyhow::Result;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,11 +17,11 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 use tollgate_cluster::snapshot;
-use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
+use tollgate_disk::{DataFile, WriteThrottle, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
 use tollgate_lsm::{DataFiles, Engine, Lease, Purge, Sizes, Space, TEMPORARY, Tree};
 use tollgate_rules::{CompiledCatalog, tiering::tiered_tables};
@@ -46,15 +46,14 @@ pub struct DiskTier {
     /// The effective value of `limits.memory_bytes`.
     pub memory_limit_bytes: u64,
     pub(super) engine: Arc<Engine>,
-    /// The value of `limits.disk_free_bytes`.
-    disk_free_bytes: AtomicU64,
+    pub space: Arc<DiskSpace>,
     is_stopping: AtomicBool,
     /// The trees of each partition's latest flush or loaded snapshot.
     trees: Mutex<BTreeMap<PartitionId, Trees>>,
     /// The arguments of the last call to [`DiskTier::select`].
     selection: Mutex<Option<(BTreeSet<TableId>, u64)>>,
     /// Partitions that may have unreferenced files.
-    uncollected: Mutex<BTreeSet<u32>>,
+    pub(super) uncollected: Mutex<BTreeSet<u32>>,
     /// Unreferenced files that were in use at the last collection, by partition and ID.
     leased: Mutex<BTreeSet<(u32, u64)>>,
     /// The files of the snapshots that are being fetched. They are retained between attempts.
@@ -93,10 +92,10 @@ pub fn pin_files(directory: &Path) -> io::Result<File> {
 
 impl DiskTier {
     /// Creates the tier of a snapshot directory. `memory_limit_bytes` is the value of `limits.memory_bytes`.
-    pub fn open(directory: &Path, memory_limit_bytes: u64) -> Arc<DiskTier> {
+    pub fn open(directory: &Path, memory_limit_bytes: u64, space: Arc<DiskSpace>) -> Arc<DiskTier> {
         let limit = usage::memory_max(usage::usage(directory), memory_limit_bytes);
-        let files = DataFiles::new(Arc::new(RealDisk), directory.into(), clock::entropy());
-        Arc::new(DiskTier::new(files, Sizes::DEFAULT, limit))
+        let files = DataFiles::new(space.disk(Writer::Background), directory.into(), clock::entropy());
+        Arc::new(DiskTier { space, ..DiskTier::new(files, Sizes::DEFAULT, limit) })
     }
 
     /// Creates a tier that has no trees until snapshots are loaded or rows are flushed.
@@ -106,7 +105,7 @@ impl DiskTier {
             files,
             cache: SegmentCache::new(memory_limit_bytes / 8),
             memory_limit_bytes,
-            disk_free_bytes: 0.into(),
+            space: Arc::default(),
             is_stopping: false.into(),
             trees: Mutex::default(),
             selection: Mutex::default(),
@@ -120,12 +119,6 @@ impl DiskTier {
     /// A table that already has rows on disk is always flushed.
     pub fn select(&self, tables: BTreeSet<TableId>, bytes_min: u64) {
         *self.selection.lock() = Some((tables, bytes_min));
-    }
-
-    /// Keeps compactions and temporary files from making the node reject writes. `disk_free_bytes` is the
-    /// value of `limits.disk_free_bytes`.
-    pub fn reserve_disk_space(&self, disk_free_bytes: u64) {
-        self.disk_free_bytes.store(disk_free_bytes, Relaxed);
     }
 
     /// Aborts the compactions in progress, for shutdown.
@@ -148,6 +141,22 @@ impl DiskTier {
             all.extend(tree.files().into_iter().map(|file| (u32::from(partition), file)));
         }
         all
+    }
+
+    /// Returns the size of the trees that no table uses anymore. The next flush releases them.
+    pub(super) fn dropped_bytes(&self) -> u64 {
+        let trees = self.trees.lock();
+        let dropped = trees.values().flat_map(Trees::values).filter(|tree| Arc::strong_count(tree) == 1);
+        dropped.flat_map(|tree| Tree::downcast(tree).files()).map(|file| file.bytes).sum()
+    }
+
+    /// Reads a whole data file, and reports it if it is corrupt.
+    pub(crate) fn verify(&self, partition: u32, file: DataFile) -> io::Result<()> {
+        let outcome = verify_file(&*self.files.disk, &self.files.path(partition, file.id), file);
+        if outcome.as_ref().is_err_and(tollgate_lsm::is_corruption) {
+            self.files.report_corrupt(partition, file);
+        }
+        outcome
     }
 
     /// Returns a current tree that the latest purge has not covered.
@@ -220,10 +229,10 @@ impl DiskTier {
     fn compact(&self, tree: &Tree) -> io::Result<bool> {
         let free_bytes = usage::disk_free_bytes(&self.files.directory);
         let space = Space {
-            merge_bytes: free_bytes.saturating_sub(self.reserve_bytes()),
-            reclaim_bytes: free_bytes.saturating_sub(self.floor_bytes()),
+            merge_bytes: free_bytes.saturating_sub(self.headroom_bytes()),
+            reclaim_bytes: free_bytes.saturating_sub(self.space.floor_bytes()),
         };
-        tree.compact(space, &mut |_| self.check_compaction(self.floor_bytes()))
+        tree.compact(space, &mut |_| self.check_compaction(self.space.floor_bytes()))
     }
 
     /// Fails if a compaction must be aborted.
@@ -234,19 +243,14 @@ impl DiskTier {
         require_free(&self.files.directory, free_bytes_min)
     }
 
-    /// Returns the free space at which a compaction is aborted. It is below the point where the node rejects
-    /// writes, because compaction is how deletions free space.
-    fn floor_bytes(&self) -> u64 {
-        2 * log_reserve_bytes(self.disk_free_bytes.load(Relaxed))
+    /// Returns the free space that optional work must leave.
+    fn headroom_bytes(&self) -> u64 {
+        usage::disk_resume_bytes(self.space.free_bytes_min())
     }
 
-    fn reserve_bytes(&self) -> u64 {
-        usage::disk_resume_bytes(self.disk_free_bytes.load(Relaxed))
-    }
-
-    /// Fails if the disk has no space beyond the reserve.
+    /// Fails if using more disk space could make the node reject writes.
     pub(crate) fn require_disk_space(&self) -> io::Result<()> {
-        require_free(&self.files.directory, self.reserve_bytes())
+        require_free(&self.files.directory, self.headroom_bytes())
     }
 
     /// Protects the files of a snapshot that is being fetched, and releases those of earlier attempts.

@@ -2,7 +2,7 @@
 
 use super::recover::Recovery;
 use anyhow::{Context, Result};
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
     DatabaseId,
     consensus::GROUP,
@@ -13,11 +13,11 @@ use tollgate_disk::Disk;
 
 /// Opens the WAL, repairing it if necessary.
 pub fn open_log(
+    disk: &Arc<dyn Disk>,
     path: &Path,
     config: &LogConfig,
     recovery: &Recovery<'_>,
 ) -> Result<(LogWriter, RecoveredGroup)> {
-    let disk = &recovery.snapshots.disk;
     let open = || log::open(disk.clone(), path, config.clone()).context("cannot open the log");
     let mut opened = match open() {
         Err(error) => {

@@ -7,11 +7,13 @@
 //! - [`directory`] is the data directory, with its [`snapshot_files`] and [`log_end`].
 //! - [`disk_tier`] holds the rows that have left memory, and [`backpressure`] delays writes until they have.
 //! - [`recover`] restores state from the directory.
+//! - [`disk_space`] handles a full disk, and [`scrub`] finds corruption.
 
 mod backlog;
 pub mod backpressure;
 pub mod clock_monitor;
 pub mod directory;
+pub mod disk_space;
 pub mod disk_tier;
 pub mod executor;
 pub mod executors;
@@ -26,6 +28,7 @@ pub mod recover;
 pub mod recovery_progress;
 pub mod replication;
 mod scheduler;
+pub mod scrub;
 pub mod snapshot_files;
 pub mod snapshot_thread;
 pub mod status_board;

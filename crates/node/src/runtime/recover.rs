@@ -2,6 +2,7 @@
 //! Partitions are independent, so they are recovered in parallel.
 
 use super::{
+    disk_tier::DiskTier,
     recovery_progress::RecoveryProgress,
     snapshot_files::{SnapshotDirectory, SnapshotFiles},
 };
@@ -54,17 +55,42 @@ pub type Blocks = Vec<(u64, Bytes)>;
 impl Recovery<'_> {
     /// Recovers every partition through the committed entry `through_index`.
     pub fn run(&self, log: &RecoveredGroup, through_index: u64) -> Result<NodeState> {
+        self.recover(log, through_index, false)
+    }
+
+    /// Like [`Recovery::run`], but a corrupt partition starts as [failed](Partition::has_failed) if
+    /// there are other members to repair it from.
+    pub fn run_as_member(&self, log: &RecoveredGroup, through_index: u64) -> Result<NodeState> {
+        self.recover(log, through_index, true)
+    }
+
+    fn recover(&self, log: &RecoveredGroup, through_index: u64, is_member: bool) -> Result<NodeState> {
         let recover = |id, blocks: Blocks| -> Result<_> {
             let mut report = ReplayReport::default();
             let (mut partition, header) = self.load_snapshot(id, &mut report)?;
-            check(log, &blocks, header.as_ref()).map_err(|error| match report.snapshots_refused {
-                0 => error,
-                _ => error.context(
-                    "the snapshots or data files named above are corrupt or missing, and the log cannot \
-                     replace them; restore a backup, or empty the data directory of a cluster member",
-                ),
-            })?;
-            self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
+            let checked =
+                check(log, &blocks, header.as_ref()).map_err(|error| match report.snapshots_refused {
+                    0 => error,
+                    _ => error.context(
+                        "the snapshots or data files named above are corrupt or missing, and the log cannot \
+                     replace them; restore a backup",
+                    ),
+                });
+            let lacks_snapshot = checked.is_err() && report.snapshots_refused > 0;
+
+            let outcome =
+                checked.and_then(|()| self.replay(&mut partition, log, &blocks, through_index, &mut report));
+            if let Err(error) = outcome {
+                let is_unreadable =
+                    lacks_snapshot || matches!(error.downcast_ref(), Some(FatalError::Disk { .. }));
+                if !(is_unreadable && is_member && log.has_peers()) {
+                    return Err(error);
+                }
+
+                tracing::error!(partition = id, "cannot recover a partition: {}", error.root_cause());
+                return Ok((self.failed_partition(id, log, through_index), None, report));
+            }
+
             Ok((partition, header.map(|header| header.meta), report))
         };
 
@@ -90,6 +116,14 @@ impl Recovery<'_> {
         Ok(NodeState { partitions, snapshots: SnapshotFiles::new(self.snapshots.clone(), bases), report })
     }
 
+    fn failed_partition(&self, id: PartitionId, log: &RecoveredGroup, index: u64) -> Partition {
+        let position = Position { index, term: log.term_of(index).unwrap_or(0) };
+        let store = Store::new(self.initial.clone());
+        let mut partition = Partition::new(id, PartitionState { store, position, timestamp_us: 0 });
+        partition.fail();
+        partition
+    }
+
     /// Loads a partition from its latest usable snapshot, or creates an empty one.
     fn load_snapshot(
         &self,
@@ -101,8 +135,7 @@ impl Recovery<'_> {
         Ok((Partition::new(id, state), header))
     }
 
-    /// Applies the blocks after the partition's applied index, up to and including `through_index`. Moves
-    /// rows to disk whenever the tables have grown by their share of a quarter of the memory limit.
+    /// Applies the blocks after the partition's applied index, up to and including `through_index`.
     fn replay(
         &self,
         partition: &mut Partition,
@@ -128,25 +161,11 @@ impl Recovery<'_> {
         self.progress.add_total(report.log_bytes);
 
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
-        let budget = self.snapshots.tier.memory_limit_bytes / 4 / u64::from(self.partitions);
-        let mut unchecked_bytes = 0;
-        let mut resident_bytes = 0;
+        let mut spiller = Spiller::new(&self.snapshots.tier, self.partitions);
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
-            DiskError::catch(|| partition.apply(position(*index), Some(data)))??;
+            DiskError::catch(|| partition.apply(position(*index), Some(data)))?.map_err(with_remedy)?;
             self.progress.add_applied(data.len() as u64);
-            unchecked_bytes += data.len() as u64;
-            // Measuring visits every table, so it is not done for each block.
-            if unchecked_bytes > budget / 16 {
-                unchecked_bytes = 0;
-                if table_bytes(partition.store()) > resident_bytes + budget {
-                    // The node can still start, and rejects writes if it is out of memory.
-                    if let Err(error) = self.snapshots.tier.spill(partition.id, partition.store_mut()) {
-                        tracing::warn!("cannot move rows to disk during recovery: {error:#}");
-                    }
-                    // Some rows cannot move, so measure further growth from what remains.
-                    resident_bytes = table_bytes(partition.store());
-                }
-            }
+            spiller.count(partition, data.len() as u64);
         }
 
         // The last entries may have no block for this partition.
@@ -155,6 +174,49 @@ impl Recovery<'_> {
         }
 
         Ok(())
+    }
+}
+
+fn with_remedy(error: FatalError) -> anyhow::Error {
+    match error {
+        FatalError::Disk { .. } => anyhow::Error::new(error)
+            .context("a data file is unreadable; check the disk, or restore a backup"),
+        _ => error.into(),
+    }
+}
+
+/// A limit on the memory of a replay. It moves rows to disk whenever a partition's tables have grown by their
+/// share of a quarter of the memory limit.
+pub(super) struct Spiller<'a> {
+    tier: &'a DiskTier,
+    budget_bytes: u64,
+    unchecked_bytes: u64,
+    resident_bytes: u64,
+}
+
+impl<'a> Spiller<'a> {
+    pub(super) fn new(tier: &'a DiskTier, partitions: u16) -> Spiller<'a> {
+        let budget_bytes = tier.memory_limit_bytes / 4 / u64::from(partitions);
+        Spiller { tier, budget_bytes, unchecked_bytes: 0, resident_bytes: 0 }
+    }
+
+    /// Records that the partition has applied `bytes` of the WAL.
+    pub(super) fn count(&mut self, partition: &mut Partition, bytes: u64) {
+        // Measuring visits every table, so it is not done for each block.
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes <= self.budget_bytes / 16 {
+            return;
+        }
+
+        self.unchecked_bytes = 0;
+        if table_bytes(partition.store()) > self.resident_bytes + self.budget_bytes {
+            // The node can still start, and rejects writes if it is out of memory.
+            if let Err(error) = self.tier.spill(partition.id, partition.store_mut()) {
+                tracing::warn!("cannot move rows to disk during recovery: {error:#}");
+            }
+            // Some rows cannot move, so measure further growth from what remains.
+            self.resident_bytes = table_bytes(partition.store());
+        }
     }
 }
 

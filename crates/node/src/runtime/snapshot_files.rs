@@ -1,7 +1,10 @@
 //! Snapshot files: loading the latest usable one, writing new ones, installing those received from another
 //! node, and computing how far the WAL can be truncated.
 
-use super::disk_tier::{self, DiskTier};
+use super::{
+    disk_space::DiskSpace,
+    disk_tier::{self, DiskTier},
+};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use std::{
@@ -43,8 +46,13 @@ pub struct SnapshotDirectory {
 
 impl SnapshotDirectory {
     /// Returns the directory at `path`. `memory_limit_bytes` is the value of `limits.memory_bytes`.
-    pub fn open(path: PathBuf, database: DatabaseId, memory_limit_bytes: u64) -> SnapshotDirectory {
-        let tier = DiskTier::open(&path, memory_limit_bytes);
+    pub fn open(
+        path: PathBuf,
+        database: DatabaseId,
+        memory_limit_bytes: u64,
+        space: Arc<DiskSpace>,
+    ) -> SnapshotDirectory {
+        let tier = DiskTier::open(&path, memory_limit_bytes, space);
         SnapshotDirectory { disk: tier.files.disk.clone(), path, database, tier }
     }
 
@@ -115,6 +123,16 @@ impl SnapshotDirectory {
         }
 
         Ok(())
+    }
+
+    /// Loads a snapshot file from another node without retaining it.
+    pub(super) fn load_received(&self, partition: PartitionId, file: &Path) -> Result<PartitionState> {
+        let snapshot = snapshot::open_file(&*self.disk, file)?;
+        ensure!(snapshot.head.group == u32::from(partition), "received the snapshot of another partition");
+
+        let (state, trees) = self.load(&snapshot, self.catalog_of(&snapshot)?)?;
+        self.tier.set_trees(partition, trees);
+        Ok(state)
     }
 
     fn load(&self, snapshot: &Snapshot, catalog: Arc<Catalog>) -> Result<(PartitionState, Trees)> {
@@ -295,6 +313,24 @@ impl SnapshotFiles {
         Ok(state)
     }
 
+    /// Verifies a partition's latest snapshot and removes the others, which frees more of the WAL.
+    pub(super) fn drop_previous(&mut self, partition: PartitionId) -> Result<()> {
+        let (retained, cut_index) = &mut self.retained[usize::from(partition)];
+        let Some(index) = retained.newest_index().filter(|&index| Some(index) != *cut_index) else {
+            return Ok(());
+        };
+
+        let SnapshotDirectory { disk, path, tier, .. } = &self.directory;
+        let head =
+            snapshot::open_file(&**disk, &path.join(snapshot::file_name(partition.into(), index)))?.head;
+        self.directory.verify_new_files(&head)?;
+
+        tier.uncollected.lock().insert(partition.into());
+        retained.retain_only(&**disk, path, head.meta)?;
+        *cut_index = Some(index);
+        Ok(())
+    }
+
     fn retain(&mut self, head: &SnapshotHeader) -> Result<()> {
         let (retained, cut_index) = &mut self.retained[head.group as usize];
         let cut = retained.finished(&*self.directory.disk, &self.directory.path, head.meta.clone())?;
@@ -313,7 +349,7 @@ impl SnapshotFiles {
     }
 
     /// Returns the index of the oldest retained snapshot, up to which the WAL can be truncated. Returns
-    /// `None` unless every partition has two snapshots.
+    /// `None` unless every partition has two snapshots, or has dropped its previous one.
     pub fn cut_index(&self) -> Option<u64> {
         self.retained.iter().map(|&(_, cut_index)| cut_index).min().flatten()
     }

@@ -3,26 +3,28 @@
 //!
 //! It works from copy-on-write read snapshots, so the executors keep running. Afterward, the WAL is truncated
 //! up to the previous snapshot. The thread also installs snapshots from other nodes, preallocates WAL
-//! segments, and purges deleted rows from disk (see `purge`).
+//! segments, frees disk space (`reclaim`), removes deleted rows from disk (`purge`), and replaces corrupt
+//! partitions (`rebuild`).
 
-mod compaction;
 mod memory;
 mod purge;
+mod rebuild;
+mod reclaim;
 mod spares;
-
-pub(super) use compaction::log_reserve_bytes;
 
 use super::{
     backpressure::Backpressure,
+    disk_space::DiskSpace,
     disk_tier::{DiskTier, compactor},
     executors::{Executors, READ_SNAPSHOT_TIMEOUT},
     log_thread,
     replication::Replication,
+    scrub,
     snapshot_files::SnapshotFiles,
     status_board::StatusBoard,
     thread::{join, spawn},
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use serde::Serialize;
 use std::{
@@ -38,12 +40,20 @@ use tollgate_cluster::{consensus::Consensus, log::SegmentPreallocator, snapshot}
 use tollgate_config::{Config, Durability, SnapshotConfig};
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::PositionedSnapshot};
 use tollgate_schema::catalog::TableId;
-use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority, usage};
+use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
 
 /// A request to the snapshot thread.
 pub enum Request {
     /// Takes a snapshot now and replies with the result.
     Take(Sender<Result<SnapshotReport>>),
+    /// Takes a snapshot of one partition.
+    TakeOne(PartitionId, oneshot::Sender<Result<()>>),
+    /// Rebuilds a partition from the WAL and a snapshot: `file` from another node, or else its own.
+    Rebuild {
+        partition: PartitionId,
+        file: Option<PathBuf>,
+        outcome: oneshot::Sender<Result<()>>,
+    },
     /// Lists the partitions that have no snapshot at or after this index.
     ListBehind(u64, oneshot::Sender<Vec<PartitionId>>),
     /// Replaces a partition's state with a snapshot file from another node, which must be at or after
@@ -72,6 +82,7 @@ pub struct SnapshotThread {
     stop: Arc<StopSignal>,
     thread: JoinHandle<()>,
     compaction_thread: JoinHandle<()>,
+    scrub_thread: JoinHandle<()>,
     tier: Arc<DiskTier>,
 }
 
@@ -82,6 +93,7 @@ pub struct SnapshotSource {
     pub board: Arc<StatusBoard>,
     pub replication: Replication,
     pub spares: SegmentPreallocator,
+    pub space: Arc<DiskSpace>,
     pub backpressure: Arc<Backpressure>,
     /// Returns the tables whose rows should move to disk.
     pub tiered_tables: Box<dyn Fn() -> BTreeSet<TableId> + Send>,
@@ -121,16 +133,11 @@ struct Snapshots {
     growth: LogGrowth,
     /// The WAL boundary of the purge in progress.
     seal: Option<purge::Seal>,
-    /// The largest size of the tables since the last compaction.
-    peak_row_bytes: u64,
     compactor: Sender<compactor::Request>,
     /// The progress of the purge through the data files.
     purge_stage: Option<purge::Stage>,
     memory: memory::MemoryState,
-    /// The total input of finished compactions at the start of each of the last two snapshots, oldest first.
-    replaced_bytes: [u64; 2],
-    /// The size of the last snapshot without its data files, and the time at which it finished.
-    last: Option<(u64, Instant)>,
+    reclaim: reclaim::ReclaimState,
     /// The earliest time of the next automatic snapshot, if the last one failed.
     retry_at: Option<Instant>,
 }
@@ -138,7 +145,7 @@ struct Snapshots {
 /// Interval between checks of WAL growth.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay after a failed snapshot.
+/// The minimum delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
 /// The delay after a failed purge. It doubles with each further failure, up to six times.
@@ -165,6 +172,7 @@ impl SnapshotThread {
         let stop = Arc::new(StopSignal::default());
         let tier = files.directory.tier.clone();
         let (compactor, compaction_thread) = compactor::start(tier.clone())?;
+        let scrub_thread = scrub::start(&source, files.directory.clone(), sender.clone(), stop.clone())?;
         source.backpressure.snapshot_thread.get_or_init(|| sender.clone());
 
         let mut snapshots = Snapshots::new(source, stop.clone(), files, growth, compactor);
@@ -172,7 +180,7 @@ impl SnapshotThread {
             snapshots.run(&requests);
             Ok(())
         })?;
-        Ok(SnapshotThread { requests: sender, stop, thread, compaction_thread, tier })
+        Ok(SnapshotThread { requests: sender, stop, thread, compaction_thread, scrub_thread, tier })
     }
 
     /// Signals the thread to stop. A snapshot in progress is aborted, which is safe because the WAL has all
@@ -188,6 +196,7 @@ impl SnapshotThread {
         self.request_stop();
         join(self.thread, deadline);
         join(self.compaction_thread, deadline);
+        join(self.scrub_thread, deadline);
     }
 }
 
@@ -206,11 +215,10 @@ impl Snapshots {
             growth,
             compactor,
             seal: None,
-            peak_row_bytes: 0,
+
             purge_stage: None,
             memory: memory::MemoryState::default(),
-            replaced_bytes: [0; 2],
-            last: None,
+            reclaim: reclaim::ReclaimState::new(),
             retry_at: None,
         }
     }
@@ -219,6 +227,7 @@ impl Snapshots {
         let mut spare = None;
         let mut next_purge = clock::now();
         let mut purge_failures = 0;
+        self.measure_snapshot_files();
         self.balance_memory();
 
         loop {
@@ -228,6 +237,12 @@ impl Snapshots {
                 Ok(Request::Take(reply)) => {
                     // The requester may no longer be waiting.
                     let _ = reply.send(self.take());
+                }
+                Ok(Request::TakeOne(partition, outcome)) => {
+                    let _ = outcome.send(self.take_one(partition));
+                }
+                Ok(Request::Rebuild { partition, file, outcome }) => {
+                    let _ = outcome.send(self.rebuild(partition, file.as_deref()));
                 }
                 Ok(Request::ListBehind(index, reply)) => {
                     let all = 0..self.source.config.partitions;
@@ -243,7 +258,7 @@ impl Snapshots {
                     }
 
                     self.collect_garbage();
-                    self.compact_if_disk_low();
+                    self.reclaim_space();
                     if clock::now() >= next_purge {
                         if let Err(error) = self.purge() {
                             tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");
@@ -262,26 +277,26 @@ impl Snapshots {
     }
 
     fn is_due(&self) -> bool {
-        let uncovered_bytes = self.growth.uncovered_bytes(self.appended_bytes());
-        let is_wanted = uncovered_bytes > self.source.config.snapshot.log_bytes
+        let is_wanted = self.uncovered_bytes() > self.source.config.snapshot.log_bytes
             || self.memory.is_short && self.memory.can_shrink()
             || self.memory.has_unbuilt_indexes()
-            || self.has_space_to_reclaim()
+            || self.memory.needs_maintenance() && !self.is_disk_low()
             || self.source.replication.read(Consensus::needs_snapshots);
-        is_wanted && self.retry_at.is_none_or(|at| clock::now() >= at)
+        is_wanted && self.may_retry()
+    }
+
+    fn uncovered_bytes(&self) -> u64 {
+        self.growth.uncovered_bytes(self.appended_bytes())
+    }
+
+    fn may_retry(&self) -> bool {
+        self.retry_at.is_none_or(|at| clock::now() >= at)
     }
 
     fn collect_garbage(&self) {
         if let Err(error) = self.files.directory.tier.collect_garbage() {
             tracing::warn!("cannot remove unused data files: {error}");
         }
-    }
-
-    /// Returns whether the disk has more than `bytes` free beyond the reserve.
-    fn has_disk_space(&self, bytes: u64) -> bool {
-        let config = &self.source.config;
-        let free_bytes = usage::disk_free_bytes(&config.data_dir);
-        free_bytes.saturating_sub(usage::disk_resume_bytes(config.limits.disk_free_bytes)) > bytes
     }
 
     /// Returns whether a snapshot would have a later log position than the last one.
@@ -305,14 +320,17 @@ impl Snapshots {
         let replaced_bytes = tier.replaced_bytes();
 
         // A thread cannot raise its priority again, so snapshots that are not urgent get their own thread.
-        let outcome =
-            if self.memory.is_urgent() { self.write_all() } else { at_low_priority(|| self.write_all()) };
-        self.retry_at = outcome.is_err().then(|| clock::now() + SNAPSHOT_RETRY);
-        if let Ok(bytes) = outcome {
+        let outcome = if self.memory.is_urgent() || self.is_disk_low() {
+            self.write_all()
+        } else {
+            at_low_priority(|| self.write_all())
+        };
+        self.retry_at = outcome.is_err().then(|| clock::now() + started.elapsed().max(SNAPSHOT_RETRY));
+        if outcome.is_ok() {
             self.growth.mark_snapshot(appended_bytes);
-            self.replaced_bytes = [self.replaced_bytes[1], replaced_bytes];
-            self.last = Some((bytes, clock::now()));
+            self.reclaim.record_snapshot(started, replaced_bytes);
         }
+        self.measure_snapshot_files();
 
         let flushed_bytes = tier.stats().flushed_bytes - before.flushed_bytes;
         let outcome = outcome.map(|bytes| bytes + flushed_bytes);
@@ -346,16 +364,27 @@ impl Snapshots {
     /// Most copy-on-write work happens just after a read snapshot is taken, so taking all at once would delay
     /// every call. Each file records its own log position, so the files need not be mutually consistent.
     fn write_all(&mut self) -> Result<u64> {
+        let failed = self.source.board.failed_partitions();
+        let mut failure = failed.first().map(|partition| anyhow!("partition {partition} awaits repair"));
         let mut bytes = 0;
-        for partition in 0..self.source.config.partitions {
+        for partition in (0..self.source.config.partitions).filter(|partition| !failed.contains(partition)) {
             let view = self.source.executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT)?;
-            bytes += self.write_one(view)?;
+            match self.write_one(view) {
+                Ok(written) => bytes += written,
+                Err(error) if self.stop.is_stopped() => return Err(error),
+                // The other partitions can still free memory, and the disk space that this one lacks.
+                Err(error) => failure = failure.or(Some(error)),
+            }
+
+            if self.is_disk_low() {
+                self.drop_previous_snapshots([partition]);
+            }
         }
 
         // This fails only at shutdown.
         let _ = self.compactor.send(compactor::Request::Check);
         self.source.replication.change(|consensus| self.files.report(consensus));
-        Ok(bytes)
+        failure.map_or(Ok(bytes), Err)
     }
 
     fn adopt(&mut self, partition: PartitionId, index: u64, file: &Path) -> Result<()> {
@@ -380,7 +409,6 @@ impl Snapshots {
         let is_urgent = self.memory.is_urgent();
         let partition = view.partition;
         let mut throttle = |bytes| {
-            compaction::check_log_reserve(&source.config)?;
             // Delaying a flush under memory pressure would delay writes more than the flush does.
             limiter.spend(if is_urgent || source.backpressure.is_active() { 0 } else { bytes })
         };
@@ -409,7 +437,8 @@ impl Snapshots {
     /// an idle node could never truncate its WAL.
     fn ensure_new_position(&self, view: PositionedSnapshot) -> Result<PositionedSnapshot> {
         let partition = view.partition;
-        if self.files.newest_index(partition) != view.position.index {
+        // While the disk is low, there is no older snapshot, and each new entry would cause another snapshot.
+        if self.files.newest_index(partition) != view.position.index || self.is_disk_low() {
             return Ok(view);
         }
 
@@ -506,6 +535,7 @@ mod tests {
         let source = SnapshotSource {
             replication,
             spares: opened.writer.preallocator(),
+            space: Arc::default(),
             config: Arc::new(Config { partitions: 1, ..config }),
             executors,
             board: Arc::default(),
@@ -515,31 +545,25 @@ mod tests {
 
         let directory = SnapshotDirectory {
             disk: disk.clone(),
-            ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), 0)
+            ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), 0, Arc::default())
         };
         let files = SnapshotFiles::new(directory, vec![None]);
         (Snapshots::new(source, Arc::default(), files, LogGrowth::new(0), bounded(0).0), requests)
     }
 
-    fn config_with_disk_reserve(bytes: u64) -> Config {
-        let mut config = Config { data_dir: std::env::temp_dir(), ..Config::default() };
-        config.limits.disk_free_bytes = bytes;
-        config
-    }
-
     #[test]
     fn spare_pauses_at_deadline_and_is_dropped_when_disk_fills() {
-        let (mut snapshots, _) = snapshots(&Arc::new(FaultyDisk::new(1)), config_with_disk_reserve(0));
+        let (mut snapshots, _) = snapshots(&Arc::new(FaultyDisk::new(1)), Config::default());
         let spare = snapshots.make_spares(None, 0, clock::now());
         assert_eq!(spare.as_ref().map(log::NewSpare::remaining_bytes), Some(SEGMENT_BYTES));
-        snapshots.source.config = Arc::new(config_with_disk_reserve(u64::MAX));
+        snapshots.source.space = Arc::new(DiskSpace::new(&std::env::temp_dir(), u64::MAX));
         assert!(snapshots.make_spares(spare, 0, clock::now()).is_none());
     }
 
     #[test]
     fn spares_fill_with_log_growth_and_immediately_when_idle() {
         let disk = Arc::new(FaultyDisk::new(1));
-        let (snapshots, _) = snapshots(&disk, config_with_disk_reserve(0));
+        let (snapshots, _) = snapshots(&disk, Config::default());
         let mut spare = None;
         let filled_kib = [9_000, 1, 1_024, 1_024, 9_000, 1, 0].map(|grown_kib: u64| {
             let before_bytes = snapshots.appended_bytes();

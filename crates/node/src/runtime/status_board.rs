@@ -2,7 +2,10 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_cluster::log::LogStats;
 use tollgate_engine::{counters::Counters, expiry::ExpiryCounts, partition::Partition};
 use tollgate_storage::TableMemory;
@@ -20,6 +23,7 @@ pub struct StatusBoard {
     /// The pending deployments, while this node is the leader.
     pub deployments: Mutex<Vec<tollgate_rules::deploy::deployments::DeploymentProgress>>,
     pub disk_tier: Mutex<super::disk_tier::DiskTierStats>,
+    pub scrub: Mutex<super::scrub::ScrubState>,
 }
 
 /// The state and resource use of one partition.
@@ -27,6 +31,8 @@ pub struct StatusBoard {
 pub struct PartitionMetrics {
     pub partition: u16,
     pub leads: bool,
+    /// See [`Partition::has_failed`].
+    pub has_failed: bool,
     pub applied_index: u64,
     pub last_timestamp_us: i64,
     /// Memory use per table. It is refreshed only about once per second, because that traverses the tables.
@@ -119,6 +125,7 @@ impl StatusBoard {
         let entry = partitions.entry(partition.id).or_default();
         entry.partition = partition.id;
         entry.leads = partition.is_serving();
+        entry.has_failed = partition.has_failed();
         entry.applied_index = partition.applied_index();
         entry.last_timestamp_us = entry.last_timestamp_us.max(partition.last_timestamp_us());
         entry.expired.clear();
@@ -146,6 +153,16 @@ impl StatusBoard {
             applied_index: metrics.applied_index,
         };
         self.partitions.lock().values().map(role).collect()
+    }
+
+    /// Returns the partitions that no longer apply the log.
+    pub(crate) fn failed_partitions(&self) -> BTreeSet<u16> {
+        self.partitions
+            .lock()
+            .values()
+            .filter(|metrics| metrics.has_failed)
+            .map(|metrics| metrics.partition)
+            .collect()
     }
 
     /// Returns the time of the latest transaction in any partition.

@@ -9,6 +9,7 @@ use tollgate_node::{
     runtime::{
         clock_monitor::{ClockMonitor, ClockStatus},
         replication::Replication,
+        scrub::ScrubStatus,
         status_board::{PartitionRole, StatusBoard},
         watchdog::{LongCall, Watchdog},
     },
@@ -44,6 +45,7 @@ pub struct ServiceStatus {
     /// Calls that have blocked their partitions for at least a second.
     pub long_calls: Vec<LongCall>,
     pub clock: ClockStatus,
+    pub scrub: ScrubStatus,
 }
 
 /// The overall state of a node.
@@ -89,6 +91,7 @@ impl ServiceStatus {
             && cluster.is_none_or(Cluster::is_ready);
         let long_calls = monitor.watchdog.long_calls();
         let clock = monitor.clock.status();
+        let scrub = monitor.board.scrub.lock().status.clone();
 
         let state = if monitor.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) {
             ServiceState::Stopping
@@ -99,6 +102,7 @@ impl ServiceStatus {
             || clock.warning().is_some()
             || long_calls.iter().any(|call| call.cannot_be_ended)
             || progress_problem.is_some()
+            || scrub.corruption.is_some()
             || outage == Some(Outage::WritesRejected)
         {
             ServiceState::Degraded
@@ -126,6 +130,7 @@ impl ServiceStatus {
             writes_refused,
             long_calls,
             clock,
+            scrub,
         }
     }
 }

@@ -121,9 +121,9 @@ impl Compactor<'_> {
 
                 // Only an erasure is urgent enough to make the node reject writes.
                 tier.check_compaction(if purge == Purge::All {
-                    tier.floor_bytes()
+                    tier.space.floor_bytes()
                 } else {
-                    tier.reserve_bytes()
+                    tier.headroom_bytes()
                 })
             })?;
         }

@@ -30,7 +30,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct MemoryState {
     tables: Arc<BTreeSet<TableId>>,
     /// Indexed by partition.
-    unflushed_bytes: Vec<u64>,
+    partitions: Vec<Measurement>,
     /// The WAL's total size at each of the last two measurements. Followers apply entries after logging
     /// them, so the sizes are final only if both are current.
     measured_at: [Option<u64>; 2],
@@ -42,7 +42,29 @@ pub(super) struct MemoryState {
     has_unbuilt_indexes: Arc<AtomicBool>,
 }
 
+/// The work that awaits a partition's next flush.
+#[derive(Clone, Default)]
+struct Measurement {
+    unflushed_bytes: u64,
+    expired_bytes: u64,
+    needs_maintenance: bool,
+}
+
 impl MemoryState {
+    fn unflushed_bytes(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.unflushed_bytes).sum()
+    }
+
+    /// Returns the uncompressed size of the disk rows that have expired since the last flush.
+    pub(super) fn expired_bytes(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.expired_bytes).sum()
+    }
+
+    /// Returns whether a flush has work to do even without new writes.
+    pub(super) fn needs_maintenance(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.needs_maintenance)
+    }
+
     /// Returns whether lookups scan the disk, because no flush has built their index yet.
     pub(super) fn has_unbuilt_indexes(&self) -> bool {
         self.has_unbuilt_indexes.load(Relaxed)
@@ -60,7 +82,7 @@ impl MemoryState {
 
     /// Returns whether another snapshot might free memory.
     pub(super) fn can_shrink(&self) -> bool {
-        self.futile_bytes != Some(self.unflushed_bytes.iter().sum())
+        self.futile_bytes != Some(self.unflushed_bytes())
     }
 }
 
@@ -134,7 +156,7 @@ impl Snapshots {
         {
             state.measured_at = [state.measured_at[1], appended_bytes];
             state.tables = Arc::new(tables.clone());
-            state.unflushed_bytes.resize(partitions.into(), 0);
+            state.partitions.resize(partitions.into(), Measurement::default());
 
             let (reply, sizes) = crossbeam::channel::unbounded();
             for id in 0..partitions {
@@ -144,7 +166,12 @@ impl Snapshots {
                 let measure = move |partition: &mut Partition| {
                     let store = partition.store();
                     has_unbuilt_indexes.fetch_or(store.has_unbuilt_indexes(), Relaxed);
-                    let _ = reply.send((id, store.flushable_bytes(&tables)));
+                    let measurement = Measurement {
+                        unflushed_bytes: store.flushable_bytes(&tables),
+                        expired_bytes: store.expired_bytes(),
+                        needs_maintenance: store.needs_maintenance(),
+                    };
+                    let _ = reply.send((id, measurement));
                 };
 
                 // This fails only at shutdown.
@@ -154,14 +181,14 @@ impl Snapshots {
             let deadline = clock::now() + MEASURE_TIMEOUT;
             for _ in 0..partitions {
                 match sizes.recv_deadline(deadline) {
-                    Ok((id, bytes)) => state.unflushed_bytes[usize::from(id)] = bytes,
+                    Ok((id, measurement)) => state.partitions[usize::from(id)] = measurement,
                     // Measure again next time, even if the log has not grown.
                     Err(_) => state.measured_at = [None; 2],
                 }
             }
         }
 
-        state.unflushed_bytes.iter().sum()
+        state.unflushed_bytes()
     }
 
     /// Updates the budget after a snapshot. The memory of flushed rows is returned to the operating system,
@@ -172,13 +199,14 @@ impl Snapshots {
         }
 
         self.memory.measured_at = [None; 2];
+        self.memory.partitions.clear();
         // Use a new flag, because a late measurement from before the flush can still set the old one.
         self.memory.has_unbuilt_indexes = Arc::default();
         self.balance_memory();
 
         // Remember a snapshot that freed nothing, so that a shortage does not trigger them in a loop.
         let is_futile = !has_flushed && self.retry_at.is_none();
-        self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes.iter().sum());
+        self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes());
     }
 }
 

@@ -59,10 +59,11 @@ impl Snapshots {
                 || preallocator.is_low() || is_idle && has_written_much && !preallocator.is_full();
 
             // Recheck, because old segments may have been recycled or the disk may have filled up.
+            let available_bytes = self.source.space.available_bytes();
             spare =
-                spare.filter(|spare| !preallocator.is_full() && self.has_disk_space(spare.remaining_bytes()));
-            if spare.is_none() && is_wanted() && self.has_disk_space(preallocator.segment_bytes()) {
-                spare = Some(preallocator.begin()?);
+                spare.filter(|spare| !preallocator.is_full() && available_bytes > spare.remaining_bytes());
+            if spare.is_none() && is_wanted() && available_bytes > preallocator.segment_bytes() {
+                spare = Some(preallocator.begin(&*self.files.directory.disk)?);
             }
 
             // While writes wait for a flush, this thread and the disk are needed for that flush.

@@ -1,0 +1,169 @@
+//! Snapshots whose purpose is to free disk space.
+//!
+//! WAL segments and data files are removed only once no retained snapshot needs them. A node that is idle or
+//! rejects writes has no other reason to take one.
+
+use super::Snapshots;
+use crate::runtime::log_thread;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+use tollgate_cluster::snapshot;
+use tollgate_engine::call::PartitionId;
+use tollgate_sys::clock;
+
+/// Minimum reclaimable space that justifies a snapshot, unless the disk is low.
+const GAIN_BYTES_MIN: u64 = 1 << 20;
+
+/// Time without a snapshot after which an idle node releases a large share of its data files.
+const IDLE_DELAY: Duration = Duration::from_secs(3);
+
+/// The same for a node with writes, whose regular snapshots usually suffice.
+const BUSY_DELAY: Duration = Duration::from_secs(20);
+
+/// Time without a snapshot after which even a small share is released.
+const DELAY_MAX: Duration = Duration::from_secs(3_600);
+
+/// Minimum pause between the snapshots of a node whose disk is low.
+const SHORTAGE_DELAY: Duration = Duration::from_secs(1);
+
+/// The inputs to the decision whether a snapshot would free space.
+pub(super) struct ReclaimState {
+    /// The total size of replaced data files at the start of each of the last two snapshots, oldest first.
+    replaced_bytes: [u64; 2],
+    /// The size of the largest snapshot file.
+    file_bytes_max: u64,
+    /// The end and the duration of the last snapshot.
+    finished: Instant,
+    duration: Duration,
+    /// Whether a snapshot has succeeded since the disk became low.
+    has_compacted: bool,
+}
+
+impl ReclaimState {
+    pub(super) fn new() -> ReclaimState {
+        ReclaimState {
+            replaced_bytes: [0; 2],
+            file_bytes_max: 0,
+            finished: clock::now(),
+            duration: Duration::ZERO,
+            has_compacted: false,
+        }
+    }
+
+    /// Records a successful snapshot, given the time and the total size of replaced files at its start.
+    pub(super) fn record_snapshot(&mut self, started: Instant, replaced_bytes: u64) {
+        self.replaced_bytes = [self.replaced_bytes[1], replaced_bytes];
+        self.finished = clock::now();
+        self.duration = started.elapsed();
+    }
+}
+
+impl Snapshots {
+    pub(super) fn is_disk_low(&self) -> bool {
+        self.source.space.available_bytes() == 0
+    }
+
+    /// Updates the space budget after the snapshot files have changed.
+    pub(super) fn measure_snapshot_files(&mut self) {
+        let entries = fs::read_dir(&self.files.directory.path).into_iter().flatten().flatten();
+        let sizes = entries.filter_map(|entry| {
+            snapshot::parse_file_name(entry.file_name().to_str()?)?;
+            Some(entry.metadata().ok()?.len())
+        });
+        self.reclaim.file_bytes_max = sizes.max().unwrap_or(0);
+        self.estimate_next_snapshot();
+    }
+
+    /// A snapshot stores the changes in the WAL once more, and replaces one partition's file at a time.
+    fn estimate_next_snapshot(&self) {
+        self.source.space.set_snapshot_bytes(self.uncovered_bytes() + self.reclaim.file_bytes_max);
+    }
+
+    /// Frees disk space if the disk is low or the gain is worthwhile.
+    pub(super) fn reclaim_space(&mut self) {
+        self.estimate_next_snapshot();
+        self.source.space.refill_reserve();
+        if self.is_disk_low() {
+            self.relieve_shortage();
+            return;
+        }
+
+        self.reclaim.has_compacted = false;
+        if !self.may_retry() || !(self.is_log_too_large_for_disk() || self.has_files_to_release()) {
+            return;
+        }
+
+        // A follower cannot advance the log, so its snapshot would not displace the previous one.
+        let can_advance =
+            self.has_new_entries() || self.source.replication.leadership().leader_epoch.is_some();
+        if self.take().is_ok() && !can_advance {
+            self.drop_previous_snapshots(0..self.source.config.partitions);
+        }
+    }
+
+    /// Returns whether a later snapshot could make the node reject writes while it is being written.
+    fn is_log_too_large_for_disk(&self) -> bool {
+        let space = &self.source.space;
+        let headroom_bytes = space.free_bytes().saturating_sub(space.critical_bytes());
+        self.uncovered_bytes() > GAIN_BYTES_MIN.max(headroom_bytes / 2)
+    }
+
+    /// Returns whether enough data files are expired, replaced or part of dropped tables.
+    fn has_files_to_release(&self) -> bool {
+        let tier = &self.files.directory.tier;
+        let file_bytes = self.source.board.disk_tier.lock().bytes;
+        let live_bytes = self.source.board.sum_tables(|table| table.disk_bytes);
+        let expired_bytes = self.memory.expired_bytes();
+        let expired_share = expired_bytes as f64 / (live_bytes + expired_bytes).max(1) as f64;
+        let gain_bytes = (file_bytes as f64 * expired_share) as u64
+            + tier.dropped_bytes()
+            + (tier.replaced_bytes() - self.reclaim.replaced_bytes[0]);
+
+        let cost_bytes = self.reclaim.file_bytes_max * u64::from(self.source.config.partitions);
+        let delay = if gain_bytes <= (file_bytes / 8).max(4 * cost_bytes) {
+            DELAY_MAX
+        } else if self.memory.is_idle() {
+            IDLE_DELAY
+        } else {
+            BUSY_DELAY
+        };
+        gain_bytes > GAIN_BYTES_MIN && self.reclaim.finished.elapsed() >= delay
+    }
+
+    fn relieve_shortage(&mut self) {
+        // These steps need no space, and provide some for the snapshot.
+        self.drop_previous_snapshots(0..self.source.config.partitions);
+        if let Err(error) = self.source.spares.remove_all() {
+            tracing::warn!("cannot remove spare log segments: {error}");
+        }
+
+        // Writes are rejected, so any new entry is likely to be a deletion or a cutoff.
+        let state = &self.reclaim;
+        let may_gain = !state.has_compacted
+            || self.has_new_entries()
+            || self.files.directory.tier.replaced_bytes() > state.replaced_bytes[1];
+        let has_paused = state.finished.elapsed() >= SHORTAGE_DELAY.max(state.duration);
+        if may_gain && has_paused && self.may_retry() && self.take().is_ok() {
+            self.reclaim.has_compacted = true;
+            self.drop_previous_snapshots(0..self.source.config.partitions);
+
+            // The open segment can be removed only after the WAL has moved on to a new one.
+            let (reply, _) = crossbeam::channel::bounded(1);
+            self.source.replication.send_to_log(log_thread::Request::Seal(reply));
+        }
+    }
+
+    /// Retains only the newest snapshots of `partitions`, and the data files and log entries that they need.
+    pub(super) fn drop_previous_snapshots(&mut self, partitions: impl IntoIterator<Item = PartitionId>) {
+        for partition in partitions {
+            if let Err(error) = self.files.drop_previous(partition) {
+                tracing::warn!(partition, "cannot remove the previous snapshot: {error:#}");
+            }
+        }
+
+        self.collect_garbage();
+        self.source.replication.change(|consensus| self.files.report(consensus));
+    }
+}
