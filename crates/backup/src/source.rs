@@ -42,8 +42,9 @@ const ATTEMPTS_MAX: u32 = 10;
 pub struct Source {
     pub offer: Offer,
     files: BTreeMap<String, Arc<dyn DiskFile>>,
-    /// The checksums of the data files, according to the snapshots.
-    pub(crate) checksums: BTreeMap<String, u32>,
+    /// The partition and checksum of each data file, according to the snapshots.
+    data_files: BTreeMap<String, (u32, DataFile)>,
+    tier: Arc<DiskTier>,
     /// The directory of the data files.
     directory: PathBuf,
     leases: Vec<Lease>,
@@ -67,7 +68,7 @@ impl Source {
     /// that does not need to be sent.
     pub fn open(
         data_dir: &Path,
-        tier: &DiskTier,
+        tier: &Arc<DiskTier>,
         partitions: u16,
         replication: &Replication,
         cluster_start_ms: i64,
@@ -116,14 +117,15 @@ impl Source {
             let mut source = Source {
                 offer,
                 files,
-                checksums: BTreeMap::new(),
+                data_files: BTreeMap::new(),
+                tier: tier.clone(),
                 directory,
                 leases: Vec::new(),
                 committed,
                 replication: replication.clone(),
                 log,
             };
-            source.add_data_files(tier, &snapshots, &existing)?;
+            source.add_data_files(&snapshots, &existing)?;
             for SnapshotFile { group, index, file } in snapshots {
                 let name = snapshot::file_name(group, index);
                 source.offer.files.push(self::offer(name.clone(), &file, file.len()?, &existing)?);
@@ -137,13 +139,7 @@ impl Source {
     }
 
     /// Offers the data files of `snapshots`, and leases those to be copied. The directory must be pinned.
-    fn add_data_files(
-        &mut self,
-        tier: &DiskTier,
-        snapshots: &[SnapshotFile],
-        existing: &ExistingFiles<'_>,
-    ) -> Result<()> {
-        let mut listed = BTreeMap::new();
+    fn add_data_files(&mut self, snapshots: &[SnapshotFile], existing: &ExistingFiles<'_>) -> Result<()> {
         for SnapshotFile { group, index, file } in snapshots {
             let files = match snapshot::read_header(&**file) {
                 // Verification reports a corrupt snapshot, and a restore uses the previous one.
@@ -157,13 +153,11 @@ impl Source {
             };
 
             for file in files {
-                let name = data_file_name(*group, file.id);
-                self.checksums.insert(name.clone(), file.crc);
-                listed.insert(name, file);
+                self.data_files.insert(data_file_name(*group, file.id), (*group, file));
             }
         }
 
-        for (name, DataFile { id, bytes, .. }) in listed {
+        for (name, &(_, DataFile { id, bytes, .. })) in &self.data_files {
             // The name of a data file identifies its content.
             if let Some(&file) = existing.get(name.as_str()).filter(|file| file.bytes == bytes) {
                 self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });
@@ -171,9 +165,9 @@ impl Source {
             }
 
             let failed = || format!("cannot read the data file {name}");
-            let file = RealDisk.open(&self.directory.join(&name)).with_context(failed)?;
+            let file = RealDisk.open(&self.directory.join(name)).with_context(failed)?;
             self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
-            self.leases.push(tier.files.lease(id));
+            self.leases.push(self.tier.files.lease(id));
         }
 
         Ok(())
@@ -187,6 +181,16 @@ impl Source {
         }
 
         self.log.locate(GROUP, position.index + 1)
+    }
+
+    /// Verifies an offered snapshot or data file. A corrupt data file is also reported for repair.
+    pub(crate) fn check(&self, FileState { name, bytes, .. }: &FileState) -> Result<()> {
+        if let Some(&(partition, file)) = self.data_files.get(name) {
+            return Ok(self.tier.verify(partition, file)?);
+        }
+
+        snapshot::check(&mut FileReader { file: &*self.files[name], offset: 0, end: *bytes })??;
+        Ok(())
     }
 
     /// Reads part of an offered file.
@@ -230,6 +234,22 @@ impl Source {
             let ms = limiter.started.elapsed().as_millis() as u64;
             tracing::info!(bytes = limiter.spent, ms, "backup sent");
         }
+    }
+}
+
+/// A sequential reader of an open file.
+struct FileReader<'a> {
+    file: &'a dyn DiskFile,
+    offset: u64,
+    end: u64,
+}
+
+impl io::Read for FileReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = (self.end - self.offset).min(buffer.len() as u64);
+        self.file.read_at(self.offset, &mut buffer[..bytes as usize])?;
+        self.offset += bytes;
+        Ok(bytes as usize)
     }
 }
 

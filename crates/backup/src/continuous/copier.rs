@@ -34,8 +34,8 @@ const CONCURRENT_PIECES: usize = 4;
 pub(super) trait Files: Sync {
     fn offer(&self) -> &Offer;
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()>;
-    /// Returns the expected CRC of a data file, or `None` for other files.
-    fn checksum(&self, name: &str) -> Option<u32>;
+    /// Reads a whole snapshot or data file, and fails if it is corrupt.
+    fn verify(&self, file: &FileState) -> Result<()>;
     /// Returns the value of [`Manifest::committed`].
     fn committed(&self) -> Option<Position>;
     /// Returns the segment number and offset at which the log continues after `position`, if it does.
@@ -121,8 +121,13 @@ impl<'a> Copier<'a> {
         }
 
         let is_caught_up = snapshots(offer).all(|file| self.is_copied(file));
-        let offered = offsets(offer);
-        let is_deleted = |file: &&StoredFile| !offered.contains_key(file.name.as_str());
+        let offered: BTreeMap<_, _> =
+            offer.files.iter().map(|offered| (&offered.file.name, &offered.file)).collect();
+
+        // A snapshot that was rewritten under the same name counts as deleted until it is uploaded again.
+        let is_deleted = |file: &&StoredFile| {
+            offered.get(&file.name).is_none_or(|current| !current.is_segment() && !self.is_copied(current))
+        };
         let deleted: Vec<StoredFile> =
             self.last.iter().flat_map(|last| &last.files).filter(is_deleted).cloned().collect();
 
@@ -212,7 +217,7 @@ impl<'a> Copier<'a> {
         let offered = offsets(files.offer());
         let same_bytes = |name: &str| offered.get(name).copied();
         let differs = |file: &StoredFile| same_bytes(&file.name).is_some_and(|from| from != file.bytes());
-        let has_diverged = self.copied.values().any(differs);
+        let has_diverged = self.copied.values().filter(|file| file.segment().is_some()).any(differs);
         self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
 
         // The identity includes the cluster epoch.
@@ -263,8 +268,12 @@ impl<'a> Copier<'a> {
         on_progress: ProgressCallback<'_>,
     ) -> Result<bool> {
         let name = &file.name;
-        if !self.copied.contains_key(name) {
-            verify(files, file)?;
+
+        // A file is uploaded only once, so a corrupt one would invalidate all later backups.
+        if !file.is_segment() && !self.copied.contains_key(name) {
+            files.verify(file).with_context(|| {
+                format!("the node's file {name} is corrupt or unreadable, and was not backed up")
+            })?;
         }
 
         while !self.is_copied(file) {
@@ -318,18 +327,6 @@ fn offsets(offer: &Offer) -> BTreeMap<&str, u64> {
 /// lists a snapshot without them.
 fn snapshots(offer: &Offer) -> impl Iterator<Item = &FileState> {
     offer.files.iter().map(|offered| &offered.file).filter(|file| !file.is_segment())
-}
-
-/// Fails if a data file is corrupt. It is uploaded only once, so it would invalidate all later backups.
-fn verify(files: &dyn Files, FileState { name, bytes, .. }: &FileState) -> Result<()> {
-    let Some(expected) = files.checksum(name) else { return Ok(()) };
-    let mut crc = 0;
-    for offset in (0..*bytes).step_by(PIECE_BYTES as usize) {
-        crc = crc32c::crc32c_append(crc, &read(files, name, offset, PIECE_BYTES.min(bytes - offset))?);
-    }
-
-    ensure!(crc == expected, "the node's data file {name} is corrupt and was not backed up; check the disk");
-    Ok(())
 }
 
 fn read(files: &dyn Files, name: &str, offset: u64, bytes: u64) -> Result<Vec<u8>> {

@@ -12,7 +12,7 @@ mod tests;
 use crate::{
     PointInTime,
     archive::Archive,
-    protocol::{Offer, Request},
+    protocol::{FileState, Offer, Request},
     source::{RateLimiter, Source},
     target::{self, Retries, Target},
 };
@@ -372,8 +372,8 @@ impl Files for Source {
         self.read(name, offset, buffer)
     }
 
-    fn checksum(&self, name: &str) -> Option<u32> {
-        self.checksums.get(name).copied()
+    fn verify(&self, file: &FileState) -> Result<()> {
+        self.check(file)
     }
 
     fn committed(&self) -> Option<Position> {

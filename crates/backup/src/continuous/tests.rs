@@ -46,8 +46,9 @@ impl Files for View<'_> {
         Ok(())
     }
 
-    fn checksum(&self, name: &str) -> Option<u32> {
-        self.0.checksums.get(name).copied()
+    fn verify(&self, FileState { name, .. }: &FileState) -> Result<()> {
+        ensure!(self.0.checksums.get(name).is_none_or(|crc| *crc == crc32c::crc32c(&self.0.files[name])));
+        Ok(())
     }
 
     fn committed(&self) -> Option<Position> {
@@ -439,4 +440,22 @@ fn new_leader_uploads_only_new_entries_and_later_drops_inherited_files() {
     let segments = archive.choose(Some(taken_us)).unwrap().segments;
     assert!(segments.iter().filter_map(|file| file.segment()).eq([1, 2, 2, 3]));
     assert_eq!(archive.chains().len(), 1);
+}
+
+#[test]
+fn rewritten_snapshot_does_not_delay_the_log() {
+    let store = Store::default();
+    let mut node = Node::default();
+    let mut copier = copier(&store, 1, 3600);
+    node.append(&segment(1), 10);
+    node.files.insert(snapshot(1), b"old".to_vec());
+    node.back_up(&mut copier).unwrap();
+
+    node.files.insert(snapshot(1), b"new".to_vec());
+    node.back_up(&mut copier).unwrap();
+    assert_eq!(newest(&store)[&snapshot(1)], b"old");
+
+    assert!(node.copy_snapshots(&mut copier).unwrap());
+    node.back_up(&mut copier).unwrap();
+    assert_eq!(newest(&store), node.files);
 }

@@ -151,7 +151,7 @@ impl DiskTier {
     }
 
     /// Reads a whole data file, and reports it if it is corrupt.
-    pub(crate) fn verify(&self, partition: u32, file: DataFile) -> io::Result<()> {
+    pub fn verify(&self, partition: u32, file: DataFile) -> io::Result<()> {
         let outcome = verify_file(&*self.files.disk, &self.files.path(partition, file.id), file);
         if outcome.as_ref().is_err_and(tollgate_lsm::is_corruption) {
             self.files.report_corrupt(partition, file);
