@@ -231,6 +231,10 @@ fn failed_reads_are_errors_and_apply_nothing() {
     succeed(&server, "/pay", &event("first", at_us));
     flush(&server);
 
+    // Recent rows stay in memory until a restart.
+    server.kill();
+    server.restart();
+
     // Zeroing the files makes every uncached read fail its checksum.
     let files: Vec<_> =
         data_files(&server).into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
