@@ -272,7 +272,13 @@ impl Group {
             }
             (Slot::Fixed { offset }, None) => {
                 let width = self.column.width().expect("a fixed slot has a fixed type");
-                image.fixed.extend_from_slice(&row.fixed[offset as usize..][..width]);
+                let mut value = &row.fixed[offset as usize..][..width];
+
+                // Both zeros belong to one group, whose row must not depend on which of them came first.
+                if self.column.column_type == Type::Float && value == (-0.0f64).to_le_bytes() {
+                    value = &[0; 8];
+                }
+                image.fixed.extend_from_slice(value);
             }
             (Slot::Tail { ordinal }, _) => image.push_tail(row.tail_value(ordinal as usize)),
         }

@@ -69,17 +69,16 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
             assert!(rows.map(|row| row.row().to_buf()).eq(expected), "{}", def.name);
         }
         TableKind::View(_) => {
-            let found = rows.map(|row| record::decode_row(def, row.row())).map(|row| format!("{row:?}"));
-            let mut found: Vec<String> = found.collect();
+            // 0.0 and -0.0 are equal, so a view may return either.
+            let text = |row: Vec<_>| format!("{row:?}").replace("Float(-0.0)", "Float(0.0)");
+            let mut found = Vec::from_iter(rows.map(|row| text(record::decode_row(def, row.row()))));
             found.sort();
 
-            let expected = model.view_rows(table).expect("no sum overflows").into_iter();
-            // 0.0 and -0.0 are equal, so a view may return either.
-            let mut expected: Vec<String> = expected.map(|row| format!("{row:?}")).collect();
+            let expected = model.view_rows(table).expect("no sum overflows");
+            let mut expected = Vec::from_iter(expected.into_iter().map(text));
             expected.sort();
 
-            let plain = |rows: Vec<String>| rows.join("\n").replace("Float(-0.0)", "Float(0.0)");
-            assert_eq!(plain(found), plain(expected), "{}", def.name);
+            assert_eq!(found, expected, "{}", def.name);
         }
     }
 }

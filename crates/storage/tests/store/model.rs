@@ -226,7 +226,7 @@ fn with_computed(view: &ViewDef, mut values: Vec<Value>) -> Result<Option<Vec<Va
 }
 
 fn sort_key(group: &[Value]) -> Vec<u8> {
-    format!("{group:?}").into_bytes()
+    format!("{group:?}").replace("Float(-0.0)", "Float(0.0)").into_bytes()
 }
 
 fn holds(comparison: &Comparison, values: &[Value]) -> bool {
