@@ -83,7 +83,7 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
     for write in [
         "DELETE FROM notes; INSERT INTO notes VALUES (5)",
         "UPDATE ballast SET at = NOW WHERE id = 1",
-        "CREATE INDEX by_time ON ballast (at)",
+        "CREATE INDEX by_time ON ballast (at, id)",
         "CREATE TABLE other (id INT)",
     ] {
         assert_eq!(server.http_sql(write).status, 503, "{write}");
