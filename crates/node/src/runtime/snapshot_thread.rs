@@ -414,7 +414,7 @@ impl Snapshots {
         };
 
         self.files.write(view, members, clock::wall_us(), &mut throttle, |flush| {
-            if let Err(error) = memory::install(&source.executors, partition, flush) {
+            if let Err(error) = memory::install(source, partition, flush) {
                 tracing::debug!(partition, "flushed rows will leave memory later: {error:#}");
             }
         })

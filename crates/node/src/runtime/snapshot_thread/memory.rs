@@ -3,11 +3,8 @@
 //! The memory that other data leaves below `limits.memory_bytes` is divided among the history cache,
 //! unflushed rows, and headroom for the rows that arrive during a flush.
 
-use super::Snapshots;
-use crate::runtime::{
-    disk_tier::DiskTierStats,
-    executors::{Executors, READ_SNAPSHOT_TIMEOUT},
-};
+use super::{SnapshotSource, Snapshots};
+use crate::runtime::{disk_tier::DiskTierStats, executors::READ_SNAPSHOT_TIMEOUT};
 use anyhow::Result;
 use std::{
     collections::BTreeSet,
@@ -211,12 +208,16 @@ impl Snapshots {
 }
 
 /// Switches a partition's store to the flushed rows on disk, and frees their memory on the calling thread.
-pub(super) fn install(executors: &Executors, partition: PartitionId, flush: Flush) -> Result<()> {
+pub(super) fn install(source: &SnapshotSource, partition: PartitionId, flush: Flush) -> Result<()> {
+    let executors = &source.executors;
     let visit = |flush: Option<Flush>| {
         let (reply, replaced) = crossbeam::channel::bounded(1);
+        let board = source.board.clone();
         executors.visit(partition, move |partition: &mut Partition| {
             if let Some(flush) = flush {
                 partition.store_mut().install(flush);
+                // An idle node would otherwise report the old table sizes for several seconds.
+                board.publish(partition, true);
             }
             // After a timeout, the tables are dropped here.
             let _ = reply.send(partition.store_mut().take_replaced());
