@@ -62,6 +62,8 @@ struct Output {
     /// The indexes of the sum and count terms. They differ only for an average.
     sum: usize,
     count: usize,
+    /// Whether a row can be irregular for those terms (see `Terms`).
+    can_fail: bool,
 }
 
 impl WindowTotals {
@@ -96,8 +98,10 @@ impl WindowTotals {
             let [sum, count] = keys.map(|key| term_keys.partition_point(|other| *other < key));
             let window = window_keys.partition_point(|other| *other < window);
             let kind = aggregate.element.map_or(Kind::Integer, |element| code.kind(element));
-            Output { query, aggregate: index, reducer: aggregate.reducer, kind, window, sum, count }
+            let can_fail = [sum, count].iter().any(|term| matches!(terms[*term], Term::Expression { .. }));
+            Output { query, aggregate: index, reducer: aggregate.reducer, kind, window, sum, count, can_fail }
         });
+        let outputs: Vec<Output> = outputs.collect();
 
         let offsets_us = windows.iter().map(|windows| Range::fixed_offsets(windows).until_us.min(0));
         let ends_us = Vec::from_iter(BTreeSet::from_iter(offsets_us.clone().chain([0])));
@@ -110,7 +114,7 @@ impl WindowTotals {
                 edges: windows.len() + ends_us.len(),
                 summands: Arc::new(Terms { code: code.clone(), terms }),
             },
-            outputs: outputs.collect(),
+            outputs,
             spans: windows.iter().map(|windows| Range::relative(windows)).collect(),
             windows,
             ends_us,
@@ -157,18 +161,23 @@ impl WindowTotals {
         }
 
         let edges_us = self.edges_us(scope);
-        if let Some(timeline) = timeline {
-            match budget::limit(budget::SETUP_STEPS, || timeline.totals(&self.measure, &edges_us, limit)) {
-                Ok(Some(totals)) if self.compute(&totals, first, results) => return,
-                Ok(Some(_)) => {}
-                Ok(None) => return self.scan_each(scope, first, results),
-                Err(_) => budget::exhausted(),
+        let read = || timeline?.totals(&self.measure, &edges_us, limit);
+        let Ok(totals) = budget::limit(budget::SETUP_STEPS, read) else { budget::exhausted() };
+        let (remaining, is_too_long) = match totals {
+            Some(totals) => {
+                let (irregular, rows) = self.compute(&totals, first, results);
+                (irregular, rows > limit)
             }
-        }
+            // If there is a timeline, its totals are unfinished.
+            None => (Vec::from_iter(&self.outputs), timeline.is_some()),
+        };
 
-        let aggregate = &scope.code.aggregates[self.outputs[0].aggregate];
-        if limit < usize::MAX && aggregate.has_more_than(scope, range_of(&edges_us, scope), limit) {
-            self.scan_each(scope, first, results);
+        let Some(output) = remaining.first() else { return };
+        let aggregate = &scope.code.aggregates[output.aggregate];
+        if is_too_long
+            || limit < usize::MAX && aggregate.has_more_than(scope, range_of(&edges_us, scope), limit)
+        {
+            WindowTotals::scan_each(&remaining, scope, first, results);
         } else {
             self.scan.observe(scope, inputs, usize::MAX, first, results);
         }
@@ -176,8 +185,8 @@ impl WindowTotals {
 
     /// Executes each query separately within the scan limit, so that those on short windows have a value.
     #[cold]
-    fn scan_each(&self, scope: &Scope<'_>, first: usize, results: &mut [Observed]) {
-        for output in &self.outputs {
+    fn scan_each(outputs: &[&Output], scope: &Scope<'_>, first: usize, results: &mut [Observed]) {
+        for output in outputs {
             let aggregate = &scope.code.aggregates[output.aggregate];
 
             // Counting rows is much cheaper than evaluating them.
@@ -234,19 +243,26 @@ impl WindowTotals {
         starts_us.chain(self.ends_us.iter().map(|end_us| at_us.saturating_add(*end_us))).collect()
     }
 
-    /// Computes the results from `totals`. Returns false if a window must be scanned because it contains an
-    /// irregular row (see `Terms`).
-    fn compute(&self, totals: &[i128], first: usize, results: &mut [Observed]) -> bool {
+    /// Computes the results from `totals`. Returns the outputs that need a scan because of an irregular row
+    /// (see `Terms`), and the number of rows in the longest window.
+    fn compute(&self, totals: &[i128], first: usize, results: &mut [Observed]) -> (Vec<&Output>, usize) {
         let width = self.measure.width;
         let at_ends = &totals[self.windows.len() * width..];
         let total = |window: usize, term: usize| {
             at_ends[self.ends[window] * width + term].wrapping_sub(totals[window * width + term])
         };
-        if (0..self.windows.len()).any(|window| total(window, width - 1) != 0) {
-            return false;
-        }
 
-        for &Output { query, reducer, kind, window, sum, count, .. } in &self.outputs {
+        let mut irregular = Vec::new();
+        let mut rows = 0;
+        for output in &self.outputs {
+            let Output { query, reducer, kind, window, sum, count, can_fail, .. } = *output;
+            let row_counts = total(window, width - 1);
+            rows = rows.max((row_counts / ONE_ROW) as usize);
+            if can_fail && row_counts % ONE_ROW != 0 {
+                irregular.push(output);
+                continue;
+            }
+
             let sum = total(window, sum);
             let count = total(window, count) as i64;
             let output = &mut results[query - first];
@@ -257,7 +273,7 @@ impl WindowTotals {
             }
         }
 
-        true
+        (irregular, rows)
     }
 }
 
@@ -265,6 +281,9 @@ impl WindowTotals {
 fn range_of(edges_us: &[i64], scope: &Scope<'_>) -> Range {
     Range { after_us: edges_us.iter().copied().fold(scope.at_us, i64::min), until_us: scope.at_us }
 }
+
+/// The unit in which the last total of `Terms` also counts all rows, above its count of irregular ones.
+const ONE_ROW: i128 = 1 << 64;
 
 /// The terms to total. An extra, final total counts *irregular* rows, whose value is too large or whose
 /// expression fails. A window that contains such a row must be scanned.
@@ -287,6 +306,8 @@ enum Term {
 
 impl Summands for Terms {
     fn add(&self, row: RowRef<'_>, totals: &mut [i128]) {
+        totals[self.terms.len()] = totals[self.terms.len()].wrapping_add(ONE_ROW);
+
         for (index, term) in self.terms.iter().enumerate() {
             let (index, summand) = match *term {
                 Term::Rows => (index, 1),

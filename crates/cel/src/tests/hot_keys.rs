@@ -539,6 +539,18 @@ fn a_very_large_key_follows_rows_that_expire_out_of_order() {
 }
 
 #[test]
+fn an_overflowing_row_leaves_plain_counts_and_later_windows_exact() {
+    let mut fixture = key_on_disk(1, 2000);
+    fixture.insert(0, vec![("cents", Value::BigInt(i64::MAX))]);
+    let chains = [".sum(p, p.cents * 2)", ".within('1000s').sum(p, p.cents * 2)", ".size()"];
+    let program = fixture.program(&chains, 100);
+
+    fixture.observe_limited(&program, 2000);
+    fixture.finish_builds();
+    assert_eq!(fixture.observe_limited(&program, 2000).0, 1);
+}
+
+#[test]
 fn decisions_alone_finish_a_build() {
     let fixture = key_on_disk(1, 800);
     let program = fixture.program(&LONG_CHAINS, 100);

@@ -52,6 +52,7 @@ impl PolicyCompiler<'_> {
                     id: writers.iter().find_map(|event| table.column(event.id.as_ref()?.get_ref())),
                     columns,
                     counters: Horizon::counter_names(&table.name),
+                    reach_us: program.history_use(source).reach_us,
                     time,
                     delay_us: self.delay_us.unwrap_or(0),
                 });

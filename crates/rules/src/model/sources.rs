@@ -146,6 +146,8 @@ pub struct LabeledHistory {
     pub(crate) time: usize,
     /// The time after that timestamp at which the rules run.
     pub(crate) delay_us: i64,
+    /// The longest lookback of the rules, if it has a fixed limit.
+    pub(crate) reach_us: Option<i64>,
 }
 
 /// Returns whether the rules read outside the event's partition.

@@ -101,8 +101,8 @@ impl<'a> StoreInputs<'a> {
     /// Hides the labels that, according to `logs`, became known after the event's time.
     pub fn hide_later_labels(&mut self, logs: &dyn LabelLogs) {
         for history in &self.sources.labeled {
-            let Value::Timestamp(at_us) = self.event[history.time] else { continue };
-            let at_us = at_us.saturating_add(history.delay_us);
+            let Value::Timestamp(event_us) = self.event[history.time] else { continue };
+            let at_us = event_us.saturating_add(history.delay_us);
             let horizon = logs.horizon(history);
 
             // Live events are usually past the horizon, and skip the scan.
@@ -112,6 +112,11 @@ impl<'a> StoreInputs<'a> {
 
                 // No label takes longer than the horizon's delay, so those of older rows were all known.
                 let since_us = at_us.saturating_sub(horizon.delay_us);
+
+                // Rows before every window do not matter. Doubling the reach allows for DST.
+                let first_us =
+                    history.reach_us.map(|reach_us| event_us.saturating_sub(reach_us.saturating_mul(2)));
+                let since_us = since_us.max(first_us.unwrap_or(i64::MIN));
                 let earlier =
                     EarlierRows::find(history, rows, store_of, logs, since_us, at_us, self.window_limit);
                 self.earlier.extend(earlier);
