@@ -2,6 +2,7 @@
 
 use crate::{HistorySnapshot, Period, backtest::tables_read, histories_read};
 use std::collections::BTreeSet;
+use tollgate_procedures::builtin::tables::TollgateRebases;
 use tollgate_rules::{Policies, Policy, runtime::orphans::Orphans};
 use tollgate_schema::{catalog::Catalog, decision_tables::TTL_BASE, row::Slot};
 use tollgate_storage::ReadSnapshot;
@@ -68,6 +69,11 @@ impl<'v> HistorySnapshot<'v> {
         period: &Period,
     ) -> HistorySnapshot<'v> {
         let mut pruned = self.clone();
+        if self.system_rows(TollgateRebases::ID).next().is_some() {
+            // Some decisions are still stored by the time in a former TTL column.
+            return pruned;
+        }
+
         for policy in active.iter().filter(|policy| policy.stores_decisions()) {
             let event = &policy.event;
             let decisions = policy.sources.records.decisions;

@@ -17,7 +17,7 @@ use crate::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_procedures::{abort::Abort, builtin::logs, procedure::Kind, sql::constraints, tasks::Task};
 use tollgate_rules::{
-    CompiledCatalog, PackError,
+    CompiledCatalog, PackError, Policies,
     compile::{pack_schema, shadow},
     deploy::{
         conflicts,
@@ -42,6 +42,7 @@ use topic_owners::TopicTransfer;
 /// A validated catalog change that is ready to run.
 pub struct SchemaChange {
     before: Arc<Catalog>,
+    policies_before: Policies,
     after: CompiledCatalog,
     /// `after`, in the form that the stores accept.
     next: NextCatalog,
@@ -273,8 +274,16 @@ impl SchemaChange {
             SchemaChangeError::Declaration(format!("cannot parse the resulting schema: {}", error.message))
         })?;
 
+        // At startup, the registry is not yet bound to the stored catalog.
+        let policies_before = if *registry.catalog() == before {
+            registry.policies().clone()
+        } else {
+            CompiledCatalog::from(before.clone()).policies()
+        };
+
         Ok(SchemaChange {
             before,
+            policies_before,
             after,
             next,
             declared,
@@ -432,6 +441,7 @@ impl Task for SchemaChange {
 
             retention::schedule_rebase(store, &self.before, &self.after.policies())?;
             orphans::record_schema_change(store, &self.before, self.now_us)?;
+            orphans::record_policy_change(store, &self.policies_before, &self.after.policies(), self.now_us)?;
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }

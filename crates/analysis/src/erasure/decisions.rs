@@ -105,7 +105,8 @@ impl Search<'_, '_> {
         let mut found = Sorter::new(&snapshot.scratch);
         for &table in snapshot.tables.decisions() {
             let writers = policies.iter().filter(|policy| policy.sources.records.decisions == table);
-            let writer = writers.max_by_key(|policy| policy.id.pack == pack.name);
+            let (own, foreign): (Vec<_>, Vec<_>) = writers.partition(|policy| policy.id.pack == pack.name);
+            let writer = own.into_iter().max_by_key(|policy| policy.event.uses_caller_time());
 
             for (partition, view) in (0..).zip(snapshot.snapshots) {
                 let examine: Examine<'_> = &mut |row, progress| {
@@ -117,9 +118,10 @@ impl Search<'_, '_> {
                     Ok(is_match)
                 };
 
-                let rows = match writer {
-                    Some(policy) if policy.id.pack != pack.name => continue,
-                    Some(policy)
+                let rows = match (writer, foreign.first()) {
+                    (None, Some(other)) if !self.has_edited_events(view, other) => continue,
+                    // In a shared table, an erasure by the other pack may have deleted the event rows.
+                    (Some(policy), None)
                         if self.look_up_decisions(view, policy, &key_columns(policy), examine)? =>
                     {
                         view.reader(table).memory_rows()
@@ -135,6 +137,22 @@ impl Search<'_, '_> {
         Ok(DecisionIds(found.finish()))
     }
 
+    /// Returns whether any decision is older than the last edit of the policy's event table.
+    fn has_edited_events(&self, view: &ReadSnapshot, policy: &Policy) -> bool {
+        Orphans::read(view, &self.snapshot.tables, &policy.event.table_name).edited_us.is_some_and(
+            |edited_us| {
+                let decisions = view.reader(policy.sources.records.decisions);
+                let mut earlier = decisions.index_range(
+                    0,
+                    Bound::Unbounded,
+                    Bound::Included(&encode_time(edited_us)),
+                    Direction::Forward,
+                );
+                earlier.next().is_some()
+            },
+        )
+    }
+
     /// Examines the decisions on disk that may be about the subject, whose key is in one of the `columns` of
     /// the policy's event table. Returns `false` if the caller must scan all decisions instead.
     fn look_up_decisions(
@@ -148,7 +166,7 @@ impl Search<'_, '_> {
         let table = view.catalog().table(event.table);
         let decisions = view.reader(policy.sources.records.decisions);
         let Some(decided_at) = decisions.disk_lookup(AT) else { return Ok(false) };
-        if table.is_stream() {
+        if table.is_stream() || self.has_edited_events(view, policy) {
             return Ok(false);
         }
 
@@ -179,16 +197,9 @@ impl Search<'_, '_> {
             }
         }
 
-        let Orphans { edited_us, late_us } = Orphans::read(view, &self.snapshot.tables, &table.name);
-        let oldest = || decisions.index_range(0, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
-        if let Some(edited_us) = edited_us
-            && oldest().next().is_some_and(|row| DecisionRow(row.row()).at() <= edited_us)
-        {
-            return Ok(false);
-        }
-
         // Even without backdated events, a row can expire slightly before its decision.
         if let Some(ttl) = &table.ttl {
+            let Orphans { late_us, .. } = Orphans::read(view, &self.snapshot.tables, &table.name);
             let last_us = (self.now_us - ttl.period_us).saturating_add(late_us.unwrap_or(0));
             for decision in decisions.prune(i64::MIN..=last_us).disk_rows() {
                 examine(decision.row(), self.progress)?;

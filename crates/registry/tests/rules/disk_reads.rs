@@ -111,6 +111,17 @@ fn erasure_finds_decisions_whose_rows_were_edited() {
 }
 
 #[test]
+fn erasure_finds_decisions_from_before_a_change_of_the_event_id() {
+    let mut fixture = Fixture::new();
+    fixture.pay(1000, 1000, DAY_US);
+
+    fixture.pack.files[0].1 =
+        POLICY.replace("id = 'id', label = 'label', time_mode = 'replay'", "time_mode = 'arrival'");
+    fixture.harness.deploy(&fixture.pack);
+    fixture.erase(("buyer", "1000"), 1);
+}
+
+#[test]
 fn erasure_finds_decisions_whose_rows_have_expired() {
     let mut fixture = Fixture::new();
     fixture.pay(1000, 1000, 500 * DAY_US);

@@ -3,7 +3,7 @@
 //! Decisions have no index by entity, so an erasure finds them through their event rows. Two counters per
 //! event table and partition delimit the decisions that it must scan instead. They only increase.
 
-use crate::model::SystemTables;
+use crate::model::{Policies, Policy, SystemTables};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateCounters, TollgateCountersRef},
@@ -61,6 +61,28 @@ pub fn record_schema_change(store: &mut Store, before: &Catalog, now_us: i64) ->
             && before.find(&table.name).is_none_or(|old| !preserves_rows(before.table(old), table))
         {
             raise(store, &SystemTables::new(&after), &counter_name(EDITED, &table.name), now_us)?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Records the event tables whose rows no longer lead to the earlier decisions in the same way.
+pub fn record_policy_change(
+    store: &mut Store,
+    before: &Policies,
+    after: &Policies,
+    now_us: i64,
+) -> Result<(), Abort> {
+    fn linkage(Policy { id, event, .. }: &Policy) -> (&String, &String, [Option<&String>; 2], bool) {
+        let columns = [event.id, Some(event.time)].map(|value| event.names.get(value?));
+        (&id.pack, &event.table_name, columns, event.uses_caller_time())
+    }
+
+    for old in before.iter().filter(|policy| policy.stores_decisions()) {
+        if !after.iter().any(|new| new.stores_decisions() && linkage(new) == linkage(old)) {
+            let tables = SystemTables::new(store.catalog());
+            raise(store, &tables, &counter_name(EDITED, &old.event.table_name), now_us)?;
         }
     }
 
