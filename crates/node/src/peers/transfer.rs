@@ -166,6 +166,8 @@ impl Transfers {
         // No local snapshot lists these files yet, so they would otherwise count as garbage.
         tier.expect_files(partition, &listed);
 
+        self.require_space(partition, listed.clone()).await?;
+
         let mut fetched = 0;
         for &file in &listed {
             if self.receive_data_file(partition, file, link).await? {
@@ -178,6 +180,22 @@ impl Transfers {
         spawn_blocking(move || files.disk.sync_dir(&files.directory)).await??;
         tracing::info!(partition, fetched, reused = listed.len() - fetched, "received data files");
         Ok(link.send_json(&None::<u64>).await?)
+    }
+
+    /// Fails unless all missing files fit. A partial download would only keep the disk full.
+    async fn require_space(&self, partition: PartitionId, mut files: Vec<DataFile>) -> Result<()> {
+        let tier = self.snapshots.tier.clone();
+        let check = move || {
+            files.retain(|file| !tier.files.path(partition.into(), file.id).exists());
+            let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+            ensure!(
+                bytes <= tier.space.download_bytes_max(),
+                "the disk has no space for {bytes} bytes of data files; enlarge it, or restart this node with \
+                 an empty data directory if the other members are intact"
+            );
+            Ok(())
+        };
+        spawn_blocking(check).await?
     }
 
     /// Returns whether the file had to be downloaded.
@@ -205,7 +223,6 @@ impl Transfers {
         let tier = self.snapshots.tier.clone();
         let target = path.clone();
         let open = move || {
-            tier.require_disk_space()?;
             // Creating an existing file would truncate it, and the current tree may be using it.
             let copy = match tier.files.disk.open(&target) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => tier.files.disk.create(&target)?,

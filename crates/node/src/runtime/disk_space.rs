@@ -106,6 +106,11 @@ impl DiskSpace {
         self.free_bytes().saturating_sub(usage::disk_resume_bytes(self.free_bytes_min()))
     }
 
+    /// Returns the space for a download that replaces existing files, and so may briefly exceed the limit.
+    pub(crate) fn download_bytes_max(&self) -> u64 {
+        self.free_bytes().saturating_sub(self.floor_bytes())
+    }
+
     pub(super) fn free_bytes(&self) -> u64 {
         usage::disk_free_bytes(&self.directory)
     }

@@ -164,6 +164,11 @@ impl DiskTier {
         self.trees().into_iter().map(|(_, _, tree)| tree).find(|tree| tree.needs_purge(purge))
     }
 
+    /// Returns the current trees of a partition.
+    pub(super) fn trees_of(&self, partition: PartitionId) -> Trees {
+        self.trees.lock().get(&partition).cloned().unwrap_or_default()
+    }
+
     /// Replaces the trees of a partition that are compacted.
     pub(super) fn set_trees(&self, partition: PartitionId, trees: Trees) {
         // Dropping a tree can remove files, so release the lock first.

@@ -31,7 +31,7 @@ use tollgate_sys::{clock, stop::StopSignal};
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval between checks of whether an operator has restored a corrupt file.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -170,19 +170,21 @@ impl Scrubber {
     /// Waits, and meanwhile publishes the corruption that any thread finds.
     fn wait(&mut self, duration: Duration) -> Result<(), Stopped> {
         let started = clock::now();
-        while let Some(remaining) = duration.checked_sub(started.elapsed()) {
+        loop {
             if self.rechecked.elapsed() >= RECHECK_INTERVAL {
                 self.forget_restored_files();
                 self.rechecked = clock::now();
             }
 
             self.publish();
+            let remaining = duration.saturating_sub(started.elapsed());
             if self.stop.wait_until(clock::now() + remaining.min(PUBLISH_INTERVAL)) {
                 return Err(Stopped);
             }
+            if remaining <= PUBLISH_INTERVAL {
+                return Ok(());
+            }
         }
-
-        Ok(())
     }
 
     fn forget_restored_files(&self) {

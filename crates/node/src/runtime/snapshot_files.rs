@@ -1,10 +1,7 @@
 //! Snapshot files: loading the latest usable one, writing new ones, installing those received from another
 //! node, and computing how far the WAL can be truncated.
 
-use super::{
-    disk_space::DiskSpace,
-    disk_tier::{self, DiskTier},
-};
+use super::{disk_space::DiskSpace, disk_tier::DiskTier};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use std::{
@@ -87,7 +84,10 @@ impl SnapshotDirectory {
 
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
             let catalog = self.catalog_of(&snapshot)?;
-            match self.verify_new_files(&snapshot.head).and_then(|()| self.load(&snapshot, catalog)) {
+            match self
+                .verify_new_files(&snapshot.head, VERIFIED_BYTES_MAX)
+                .and_then(|()| self.load(&snapshot, catalog))
+            {
                 Ok((state, trees)) => {
                     self.tier.set_trees(partition, trees);
                     return Ok(Some((state, snapshot.head)));
@@ -107,18 +107,18 @@ impl SnapshotDirectory {
 
     /// Verifies the newest of the data files that the previous snapshot does not need, because falling back
     /// to it repairs them. Corruption in other files is detected when they are read.
-    fn verify_new_files(&self, head: &SnapshotHeader) -> Result<()> {
+    fn verify_new_files(&self, head: &SnapshotHeader, bytes_max: u64) -> Result<()> {
         if head.files.is_empty() {
             return Ok(());
         }
 
         let previous = self.newest_below(head.group, head.meta.index)?;
         let shared = previous.and_then(|name| self.tier.files_of(&name).ok()).unwrap_or_default();
-        let mut budget = VERIFIED_BYTES_MAX;
+        let mut budget = bytes_max;
         for &file in head.files.iter().rev() {
             if file.bytes <= budget && shared.iter().all(|other| other.id != file.id) {
                 budget -= file.bytes;
-                disk_tier::verify_file(&*self.disk, &self.tier.files.path(head.group, file.id), file)?;
+                self.tier.verify(head.group, file)?;
             }
         }
 
@@ -323,7 +323,9 @@ impl SnapshotFiles {
         let SnapshotDirectory { disk, path, tier, .. } = &self.directory;
         let head =
             snapshot::open_file(&**disk, &path.join(snapshot::file_name(partition.into(), index)))?.head;
-        self.directory.verify_new_files(&head)?;
+        if self.directory.newest_below(head.group, index)?.is_some() {
+            self.directory.verify_new_files(&head, u64::MAX)?;
+        }
 
         tier.uncollected.lock().insert(partition.into());
         retained.retain_only(&**disk, path, head.meta)?;

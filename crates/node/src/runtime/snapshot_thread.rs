@@ -138,6 +138,8 @@ struct Snapshots {
     purge_stage: Option<purge::Stage>,
     memory: memory::MemoryState,
     reclaim: reclaim::ReclaimState,
+    /// The repaired partitions that have no new snapshot yet.
+    unsaved_repairs: BTreeSet<PartitionId>,
     /// The earliest time of the next automatic snapshot, if the last one failed.
     retry_at: Option<Instant>,
 }
@@ -219,6 +221,7 @@ impl Snapshots {
             purge_stage: None,
             memory: memory::MemoryState::default(),
             reclaim: reclaim::ReclaimState::new(),
+            unsaved_repairs: BTreeSet::new(),
             retry_at: None,
         }
     }
@@ -259,6 +262,7 @@ impl Snapshots {
 
                     self.collect_garbage();
                     self.reclaim_space();
+                    self.save_repairs();
                     if clock::now() >= next_purge {
                         if let Err(error) = self.purge() {
                             tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");

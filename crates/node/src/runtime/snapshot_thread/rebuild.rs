@@ -3,7 +3,7 @@
 //! Like crash recovery, a rebuild loads a snapshot and replays the local WAL on top. The result replaces
 //! the partition at the same log position, so Raft is not involved: the member keeps its log and its vote.
 
-use super::Snapshots;
+use super::{CHECK_INTERVAL, Snapshots};
 use crate::runtime::{executors::READ_SNAPSHOT_TIMEOUT, recover::Spiller, replication::Replication};
 use anyhow::{Context, Result, ensure};
 use std::{path::Path, sync::Arc};
@@ -15,6 +15,7 @@ use tollgate_engine::{
     round,
 };
 use tollgate_storage::{Store, tier::DiskError};
+use tollgate_sys::clock;
 
 /// Passes over the WAL before the partition is locked. Each replays what arrived during the previous one.
 const UNLOCKED_PASSES: usize = 4;
@@ -22,6 +23,36 @@ const UNLOCKED_PASSES: usize = 4;
 impl Snapshots {
     /// Rebuilds a partition from another node's snapshot `file`, or else from its own latest snapshot.
     pub(super) fn rebuild(&mut self, id: PartitionId, file: Option<&Path>) -> Result<()> {
+        let tier = self.files.directory.tier.clone();
+        let trees = tier.trees_of(id);
+        if let Err(error) = self.replace_partition(id, file) {
+            tier.set_trees(id, trees);
+            return Err(error);
+        }
+
+        if file.is_some() {
+            self.source.board.scrub.lock().record_repair(id);
+            self.unsaved_repairs.insert(id);
+            self.save_repairs();
+        }
+
+        Ok(())
+    }
+
+    /// Replaces the snapshots of repaired partitions, which still list the corrupt files.
+    pub(super) fn save_repairs(&mut self) {
+        for id in self.unsaved_repairs.clone() {
+            if let Err(error) = self.take_one(id) {
+                tracing::warn!(partition = id, "cannot take a snapshot of a repaired partition: {error:#}");
+                continue;
+            }
+
+            self.unsaved_repairs.remove(&id);
+            self.drop_previous_snapshots([id]);
+        }
+    }
+
+    fn replace_partition(&mut self, id: PartitionId, file: Option<&Path>) -> Result<()> {
         let state = match file {
             Some(file) => {
                 self.repeat_purge(file)?;
@@ -38,13 +69,20 @@ impl Snapshots {
             partitions: self.source.config.partitions,
             replication: self.source.replication.clone(),
         };
-        let mut spiller = Spiller::new(&self.files.directory.tier, replay.partitions);
+        let tier = self.files.directory.tier.clone();
+        let mut spiller = Spiller::new(&tier, replay.partitions);
+        let mut flushed_at = clock::now();
         for _ in 0..UNLOCKED_PASSES {
             let index = replay.replication.read(Consensus::delivered_index);
             while replay.partition.applied_index() < index {
                 ensure!(!self.stop.is_stopped(), "the node is shutting down");
                 let bytes = replay.step(index)?;
                 spiller.count(&mut replay.partition, bytes);
+
+                if flushed_at.elapsed() >= CHECK_INTERVAL {
+                    self.flush_others(id);
+                    flushed_at = clock::now();
+                }
             }
         }
 
@@ -55,16 +93,18 @@ impl Snapshots {
             board.publish(partition, true);
             let _ = reply.send(replaced);
         })?;
-        outcome.recv().context("the partition was not replaced")??;
+        outcome.recv().context("the partition was not replaced")?
+    }
 
-        if file.is_some() {
-            self.source.board.scrub.lock().record_repair(id);
-            // The previous snapshot lists the corrupt files, so it is no fallback.
-            self.take_one(id)?;
-            self.drop_previous_snapshots([id]);
+    /// Keeps the other partitions within the memory budget during a long replay.
+    fn flush_others(&mut self, rebuilt: PartitionId) {
+        self.balance_memory();
+        if self.memory.is_short {
+            for id in (0..self.source.config.partitions).filter(|&id| id != rebuilt) {
+                // The next regular snapshot reports any failure.
+                let _ = self.take_one(id);
+            }
         }
-
-        Ok(())
     }
 
     /// Takes a snapshot of one partition.

@@ -122,13 +122,15 @@ impl Snapshots {
             + (tier.replaced_bytes() - self.reclaim.replaced_bytes[0]);
 
         let cost_bytes = self.reclaim.file_bytes_max * u64::from(self.source.config.partitions);
-        let delay = if gain_bytes <= (file_bytes / 8).max(4 * cost_bytes) {
+        let is_corrupt = !self.source.board.scrub.lock().partitions().is_empty();
+        let delay = if is_corrupt || gain_bytes <= (file_bytes / 8).max(4 * cost_bytes) {
             DELAY_MAX
         } else if self.memory.is_idle() {
             IDLE_DELAY
         } else {
             BUSY_DELAY
         };
+
         gain_bytes > GAIN_BYTES_MIN && self.reclaim.finished.elapsed() >= delay
     }
 
@@ -157,7 +159,9 @@ impl Snapshots {
 
     /// Retains only the newest snapshots of `partitions`, and the data files and log entries that they need.
     pub(super) fn drop_previous_snapshots(&mut self, partitions: impl IntoIterator<Item = PartitionId>) {
-        for partition in partitions {
+        // The previous snapshot may be the only way to recover from a corrupt file.
+        let corrupt = self.source.board.scrub.lock().partitions();
+        for partition in partitions.into_iter().filter(|partition| !corrupt.contains(partition)) {
             if let Err(error) = self.files.drop_previous(partition) {
                 tracing::warn!(partition, "cannot remove the previous snapshot: {error:#}");
             }
