@@ -48,6 +48,13 @@ impl Tree {
         self.version().runs.chunk_by(|left, right| left.layer == right.layer).count() > 2 * LAYERS_MAX
     }
 
+    /// Lets compaction use the files that it avoids as corrupt, in case they have been restored.
+    pub fn retry_corrupt_files(&self) {
+        for part in self.version().parts() {
+            part.table.file.is_corrupt.store(false, Relaxed);
+        }
+    }
+
     /// Runs one step of compaction, which also applies to the trees derived from this one. Returns `false` if
     /// there is nothing to do in `space`, or if a related tree is being compacted or purged.
     pub fn compact(&self, space: Space, throttle: &mut WriteThrottle<'_>) -> io::Result<bool> {

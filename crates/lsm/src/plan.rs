@@ -12,6 +12,7 @@ use crate::{
     distribution::{Distribution, Span},
     run::{Part, Role, Run, SETTLED, Size},
 };
+use std::{cmp::Reverse, sync::atomic::Ordering::Relaxed};
 
 /// A new window has one part in this many of the tree.
 const WINDOWS: u64 = 20;
@@ -92,7 +93,7 @@ impl<'a> Planner<'a> {
     /// Returns the most urgent action for which there is space. `latest` is the target of the last merge.
     pub(crate) fn plan(mut self, latest: &Target, is_temporary: bool) -> Option<Plan> {
         let unfinished = self.group((0..self.runs.len()).filter(|&run| self.runs[run].role == Role::Input));
-        if !unfinished.runs.is_empty() {
+        if !unfinished.runs.is_empty() && !self.is_corrupt(&unfinished) {
             if self.fits(&unfinished, latest.reclaims) {
                 return Some(Plan::Resume);
             }
@@ -111,15 +112,18 @@ impl<'a> Planner<'a> {
             .or_else(|| self.merge_layers())
     }
 
-    /// Rewrites the run with the most expired bytes, if dropping whole files has left too many.
+    /// Rewrites a run with many expired bytes, if dropping whole files has left too many.
     fn drop_expired(&self) -> Option<Plan> {
         let Size { bytes, expired_bytes, .. } = self.total;
         if expired_bytes <= (bytes / EXPIRED_DIVISOR).max(self.sizes.negligible_bytes().min(bytes)) {
             return None;
         }
 
-        let run = (0..self.runs.len()).max_by_key(|&run| self.runs[run].size.expired_bytes)?;
-        self.start(&self.group([run]), self.runs[run].layer, Vec::new(), true)
+        let mut runs: Vec<_> =
+            self.runs.iter().enumerate().filter(|(_, run)| run.size.expired_bytes > 0).collect();
+        runs.sort_by_key(|(_, run)| Reverse(run.size.expired_bytes));
+        runs.into_iter()
+            .find_map(|(position, run)| self.start(&self.group([position]), run.layer, Vec::new(), true))
     }
 
     /// Splits a window that is too large, or reduces its deltas.
@@ -130,7 +134,7 @@ impl<'a> Planner<'a> {
             || deltas.size.entries > window.size.entries / DELTA_DIVISOR;
         let is_oversized = window.size.bytes > self.window_bytes / 4 * 9 && window.times.width() > 0;
 
-        if reclaims || has_large_deltas || is_oversized {
+        if (reclaims || has_large_deltas || is_oversized) && !self.is_corrupt(window) {
             let cuts = self.window_cuts(window);
             if reclaims || has_large_deltas || !cuts.is_empty() {
                 return self.start(window, SETTLED, cuts, reclaims);
@@ -155,7 +159,13 @@ impl<'a> Planner<'a> {
             self.windows.len() > WINDOWS_MAX || is_close && bytes_of(pair) <= bytes_max
         };
 
-        let pair = self.windows.windows(2).filter(is_eligible).min_by_key(|pair| bytes_of(pair))?;
+        let is_intact = |pair: &&[Group]| !pair.iter().any(|window| self.is_corrupt(window));
+        let pair = self
+            .windows
+            .windows(2)
+            .filter(is_eligible)
+            .filter(is_intact)
+            .min_by_key(|pair| bytes_of(pair))?;
         self.start(&self.union(pair), SETTLED, Vec::new(), false)
     }
 
@@ -187,7 +197,9 @@ impl<'a> Planner<'a> {
 
     /// Merges consecutive layers, except for the newest.
     fn merge_layers(&self) -> Option<Plan> {
-        let (_, older) = self.layers.split_last()?;
+        let intact = self.layers.rsplit(|layer| self.is_corrupt(layer)).next()?;
+        let (_, older) = intact.split_last()?;
+
         // A rewrite must at least triple the size of an entry's layer, which bounds the number of rewrites.
         let is_balanced = |layers: &&[Group]| {
             let bytes = bytes_of(layers);
@@ -197,7 +209,7 @@ impl<'a> Planner<'a> {
         let lengths = (FANOUT..=older.len().min(2 * LAYERS_MAX)).rev();
         let layers = match lengths.flat_map(|length| older.windows(length)).find(is_balanced) {
             Some(layers) => layers,
-            None if self.layers.len() > LAYERS_MAX => {
+            None if intact.len() > LAYERS_MAX => {
                 older.windows(FANOUT / 2).min_by_key(|layers| bytes_of(layers))?
             }
             None => return None,
@@ -218,8 +230,13 @@ impl<'a> Planner<'a> {
 
     fn start(&self, inputs: &Group, layer: u64, mut cuts: Vec<i64>, reclaims: bool) -> Option<Plan> {
         cuts.sort_unstable();
-        self.fits(inputs, reclaims)
+        (self.fits(inputs, reclaims) && !self.is_corrupt(inputs))
             .then(|| Plan::Start(inputs.runs.clone(), Target { layer, cuts, reclaims }))
+    }
+
+    fn is_corrupt(&self, group: &Group) -> bool {
+        let mut parts = group.runs.iter().flat_map(|&run| self.runs[run].parts.iter());
+        parts.any(|part| part.table.file.is_corrupt.load(Relaxed))
     }
 
     /// Returns whether the disk has space for one step of a merge.

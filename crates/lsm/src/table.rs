@@ -104,6 +104,8 @@ pub(crate) struct OwnedFile {
     pub(crate) partition: u32,
     pub(crate) entry: DataFile,
     pub(crate) is_listed: AtomicBool,
+    /// Whether a read has found corruption, so that merges avoid the file.
+    pub(crate) is_corrupt: AtomicBool,
     files: Arc<DataFiles>,
     lease: Option<Lease>,
 }
@@ -111,7 +113,14 @@ pub(crate) struct OwnedFile {
 impl OwnedFile {
     pub(crate) fn new(files: &Arc<DataFiles>, partition: u32, entry: DataFile, is_listed: bool) -> OwnedFile {
         let lease = Some(files.lease(entry.id));
-        OwnedFile { partition, entry, is_listed: is_listed.into(), files: files.clone(), lease }
+        OwnedFile {
+            partition,
+            entry,
+            is_listed: is_listed.into(),
+            is_corrupt: false.into(),
+            files: files.clone(),
+            lease,
+        }
     }
 
     /// Reads and decodes a range. `decode` returns `None` if the bytes are corrupt.
@@ -135,6 +144,7 @@ impl OwnedFile {
             engine.descriptors.remove(&self.entry.id);
             self.files.counters.read_errors.fetch_add(1, Relaxed);
             if is_corruption(&error) {
+                self.is_corrupt.store(true, Relaxed);
                 self.files.report_corrupt(self.partition, self.entry);
             }
             describe("read", &path(), &error)

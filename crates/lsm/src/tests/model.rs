@@ -210,6 +210,27 @@ fn every_corrupt_byte_is_detected_and_reported() {
 }
 
 #[test]
+fn compaction_avoids_a_corrupt_file_until_it_is_restored() {
+    let mut fixture = Fixture::new(Sizes::TINY);
+    fixture.add(0..10);
+    let entry = fixture.tree.files()[0];
+    let file = fixture.disk.files.lock()[&fixture.engine.files.path(0, entry.id)].clone();
+    file.bytes.lock()[5] ^= 1;
+    read(&fixture.tree, &Scan::ALL).unwrap_err();
+
+    for start in (10..1_000).step_by(10) {
+        fixture.add(start..start + 10);
+    }
+    assert!(!fixture.tree.has_backlog());
+
+    file.bytes.lock()[5] ^= 1;
+    fixture.tree.retry_corrupt_files();
+    fixture.compact();
+    assert!(!fixture.tree.files().contains(&entry));
+    assert_eq!(read(&fixture.tree, &Scan::ALL).unwrap().len(), 1_000);
+}
+
+#[test]
 fn lack_of_descriptors_is_not_corruption() {
     let mut fixture = Fixture::new(Sizes::TINY);
     fixture.add(0..10);

@@ -302,8 +302,10 @@ impl DiskTier {
         }
 
         // A pin that begins after this check finds only the snapshots in `names`.
-        let is_pinned =
-            File::open(directory).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+        let is_pinned = match File::open(directory) {
+            Ok(lock) => matches!(lock.try_lock(), Err(TryLockError::WouldBlock)),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
         for name in names {
             let parsed = snapshot::parse_file_name(&name);
             let Some((partition, _)) = parsed.filter(|(id, _)| partitions.contains(id)) else { continue };
