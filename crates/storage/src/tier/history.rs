@@ -46,11 +46,11 @@ struct Run<'a> {
 }
 
 impl<'a> DiskHistory<'a> {
-    /// Starts at the resident rows, without reading the disk.
+    /// Creates a cursor without looking up the key, because the unflushed rows may be all that is needed.
     #[inline(never)]
     fn new(rows: &'a DiskRows, key: &[u8], until_us: i64) -> DiskHistory<'a> {
         let (_, key) = rows.pinned_keys.push(Key::from_slice(key));
-        let part = rows.table.resident().rows_of(key).up_to(until_us).since(rows.earliest_us());
+        let part = rows.table.resident().end_of(key).up_to(until_us).since(rows.earliest_us());
         DiskHistory { rows, part, live_from: part.end }
     }
 
@@ -86,10 +86,16 @@ impl<'a> DiskHistory<'a> {
                 let from_us = from_us.max(self.rows.earliest_us());
                 let until_us = self.part.older_us.filter(|older_us| *older_us >= from_us)?;
 
-                // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
-                let segment = self.rows.table.segment(self.part.key, from_us..=until_us);
-                let (_, segment) = self.rows.pinned_segments.push(segment);
-                self.part = segment.rows().up_to(until_us).since(from_us);
+                let table = &*self.rows.table;
+                let part = if table.resident().covers(until_us) {
+                    table.resident().rows_of(self.part.key)
+                } else {
+                    // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
+                    let segment = table.segment(self.part.key, from_us..=until_us);
+                    self.rows.pinned_segments.push(segment).1.rows()
+                };
+
+                self.part = part.up_to(until_us).since(from_us);
                 self.live_from = self.part.end;
             } else {
                 let live = self.part.last_live_run(&self.rows.tombstones);
@@ -120,6 +126,7 @@ impl<'a> History<'a> {
     #[inline(always)]
     pub fn since(self, from_us: i64) -> History<'a> {
         let disk = self.disk.map(|disk| disk.narrow(disk.part.since(from_us)));
+        let disk = disk.filter(|disk| disk.latest_us().is_some());
         History { disk, from_us: self.from_us.max(from_us), ..self }
     }
 

@@ -28,6 +28,8 @@ const RELOADED_ROWS_MAX: usize = 16_384;
 pub(super) struct Resident {
     /// The boundary: the latest timestamp that is not resident, or `None` if all rows are.
     pub(super) older_us: Option<i64>,
+    /// An upper bound on the timestamps of all disk rows, or `None` if there are none.
+    newest_us: Option<i64>,
     pub(super) block: RowBlock,
     key_column: KeyColumn,
     /// The index of each key's first row, in key order, followed by the number of rows.
@@ -40,6 +42,7 @@ impl Resident {
     pub(super) fn new(table: &DiskTable, older_us: Option<i64>) -> Resident {
         Resident {
             older_us,
+            newest_us: older_us,
             block: RowBlock::new(table),
             key_column: table.clustering[0],
             starts: vec![0],
@@ -52,12 +55,17 @@ impl Resident {
         Some(time_us) > self.older_us
     }
 
+    /// Returns the empty range that follows all disk rows of a key. This needs no lookup.
+    pub(super) fn end_of<'a>(&'a self, key: &'a [u8]) -> KeyRows<'a> {
+        KeyRows { key, block: &self.block, first: 0, end: 0, older_us: self.newest_us }
+    }
+
     pub(super) fn rows_of<'a>(&'a self, key: &'a [u8]) -> KeyRows<'a> {
         let has_key = |number: u32| key::equals(self.first_row(number as usize), &[self.key_column], key);
 
         match self.keys.find(bytes_tag(key), has_key) {
             Some(number) => self.rows_at(number as usize, key),
-            None => KeyRows { key, block: &self.block, first: 0, end: 0, older_us: self.older_us },
+            None => KeyRows { older_us: self.older_us, ..self.end_of(key) },
         }
     }
 
@@ -76,6 +84,7 @@ impl Resident {
         let first = self.block.len();
         for (position, row) in rows {
             if self.covers(position.time_us) {
+                self.newest_us = self.newest_us.max(Some(position.time_us));
                 self.block.push(position, row);
             }
         }
