@@ -8,11 +8,11 @@ use std::{cell::RefCell, io};
 use tollgate_storage::tier::{Change, TIME_BYTES, encode_time, time_of_key};
 use zstd::bulk::{Compressor, Decompressor};
 
-const COMPRESSION_LEVEL: i32 = 1;
+const COMPRESSION_LEVEL: i32 = 3;
 /// Size of the entries below which compression gains too little for its fixed cost.
 const COMPRESSED_BYTES_MIN: usize = 2 << 10;
 /// Length of the start of a key or value that is searched for the time.
-const SEARCHED_BYTES: usize = 96;
+const SEARCHED_BYTES: usize = 512;
 const COLUMNS: usize = 8;
 
 thread_local! {
@@ -91,13 +91,16 @@ pub(crate) fn raw_bytes(entry: Change<'_>) -> usize {
     entry.key.len() + entry.value.map_or(0, <[u8]>::len)
 }
 
-/// Copies `bytes` without the occurrences of `time`, and records the distance to each.
+/// Copies `bytes` without the occurrences of `time` in either byte order, and records the distance to each.
 #[inline]
 fn remove_time(bytes: &[u8], time: [u8; TIME_BYTES], output: &mut Vec<u8>, positions: &mut Vec<u8>) {
     let searched = &bytes[..bytes.len().min(SEARCHED_BYTES)];
+    let other_order = reversed(time);
+    let is_time = |window: &[u8]| window == time || window == other_order;
     let mut start = 0;
-    while let Some(distance) = searched[start..].windows(TIME_BYTES).position(|window| window == time) {
-        positions.push(distance as u8 + 1);
+    while let Some(distance) = searched[start..].windows(TIME_BYTES).position(is_time) {
+        let is_reversed = !searched[start + distance..].starts_with(&time);
+        put_number(positions, 1 + 2 * distance as u64 + u64::from(is_reversed));
         output.extend_from_slice(&bytes[start..][..distance]);
         start += distance + TIME_BYTES;
     }
@@ -114,13 +117,18 @@ fn restore_time(
     output: &mut Vec<u8>,
     positions: &mut &[u8],
 ) -> Option<()> {
-    while let Some(distance) = positions.split_off_first()?.checked_sub(1) {
-        output.extend_from_slice(bytes.split_off(..usize::from(distance))?);
-        output.extend_from_slice(&time);
+    while let Some(position) = take_length(positions)?.checked_sub(1) {
+        output.extend_from_slice(bytes.split_off(..position / 2)?);
+        output.extend_from_slice(&if position % 2 == 1 { reversed(time) } else { time });
     }
 
     output.extend_from_slice(bytes);
     Some(())
+}
+
+#[inline]
+fn reversed(time: [u8; TIME_BYTES]) -> [u8; TIME_BYTES] {
+    u64::from_le_bytes(time).to_be_bytes()
 }
 
 /// A decoded block.

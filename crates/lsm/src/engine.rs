@@ -37,7 +37,7 @@ const CACHE_SHARDS: usize = 16;
 /// The sizes of the units of storage. Files can be read with any sizes.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// The uncompressed size of a block.
+    /// The uncompressed size of a block. Larger blocks compress better, but slow down uncached lookups.
     pub(crate) block_bytes: usize,
     /// The size at which a file or a compaction step ends.
     pub(crate) file_bytes: u64,
@@ -48,7 +48,7 @@ pub struct Sizes {
 impl Sizes {
     /// The sizes for a server.
     pub const DEFAULT: Sizes =
-        Sizes { block_bytes: 4 << 10, file_bytes: 32 << 20, window_bytes_min: 1 << 20 };
+        Sizes { block_bytes: 12 << 10, file_bytes: 32 << 20, window_bytes_min: 1 << 20 };
     /// Sizes with which little data behaves like a large tree, for tests.
     pub const TINY: Sizes = Sizes { block_bytes: 256, file_bytes: 4 << 10, window_bytes_min: 2 << 10 };
 

@@ -52,8 +52,9 @@ fn write_randomly(fixture: &mut Fixture, model: &mut Model, now: i64) {
     let deleted_share = [0.0, 0.05, 0.05, 0.9][rng.random_range(0..4)];
     let mut changes = Changes::new();
     for key in keys {
-        let value = [&[rng.random()][..], &time_of_key(&key).to_le_bytes()].concat();
-        let copies = if rng.random_bool(0.01) { 230 } else { rng.random_range(0..4) };
+        let time = time_of_key(&key);
+        let value = [&time.to_be_bytes()[..], &[rng.random()], &time.to_le_bytes()].concat();
+        let copies = if rng.random_bool(0.01) { 130 } else { rng.random_range(0..4) };
         let value = (!rng.random_bool(deleted_share)).then(|| value.repeat(copies));
         match &value {
             Some(value) => model.insert(key.clone(), value.clone()),
