@@ -10,7 +10,7 @@ use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use decisions::DecisionIds;
 use std::collections::{BTreeMap, BTreeSet};
-use tollgate_casework::webhooks::payload::EventType;
+use tollgate_casework::{search::indexer, webhooks::payload::EventType};
 use tollgate_procedures::{
     abort::Abort,
     builtin::{
@@ -22,6 +22,7 @@ use tollgate_procedures::{
             TollgateSessionsRef,
         },
     },
+    procedure::Procedure,
     system_call::{message, system_call},
     transaction::MultiTx,
 };
@@ -651,20 +652,33 @@ fn is_key(value: &Value, key: &str) -> bool {
     text_of(value).is_some_and(|text| text == key)
 }
 
-pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
+pub(crate) fn procedure(policies: &Policies) -> Procedure {
+    let policies = policies.clone();
+    Procedure::system_multi(move |tx, call: Erase| erase(&policies, tx, &call)).freeing_space()
+}
+
+fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), Abort> {
     let now_us = tx.now_us();
+    let tables = SystemTables::new(tx.stores()[0].catalog());
     for (partition, store) in (0..).zip(tx.stores()) {
         check_schema(store, call.fingerprint)?;
         for matched in
             call.matches.iter().filter(|matched| matched.partition.is_none_or(|owner| owner == partition))
         {
             let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
+            if tables.decisions().contains(&matched.table) {
+                indexer::count_before_delete(
+                    policies,
+                    &mut tables.tx(store, now_us),
+                    &id_of(DecisionRow(row).id()),
+                )?;
+            }
+
             cases::before_delete(store, matched.table, [row], now_us)?;
             store.without_edit_tracking(|store| dynamic::delete_row(store, matched.table, row))?;
         }
     }
 
-    let tables = SystemTables::new(tx.stores()[0].catalog());
     for matched in call.matches.iter().filter(|matched| tables.decisions().contains(&matched.table)) {
         let decision = DecisionRow(RowRef { fixed: &matched.fixed, tail: &matched.tail });
         decision_ids::forget(tx, &tables, &id_of(decision.id()))?;

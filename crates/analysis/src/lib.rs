@@ -66,7 +66,7 @@ pub const PROCEDURES: ProcedureFactory = ProcedureFactory {
     for_policies: |policies, _event_readers| {
         vec![
             import::procedure(policies),
-            Procedure::system_multi(erasure::erase).freeing_space(),
+            erasure::procedure(policies),
             Procedure::system_multi(erasure::erase_from_streams).freeing_space(),
         ]
     },

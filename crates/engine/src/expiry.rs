@@ -227,7 +227,8 @@ impl TtlTable {
             return;
         }
 
-        let cutoff = self.ttl.cutoff(now_us);
+        let cutoff =
+            self.ttl.cutoff(now_us).min(retention::uncounted_cutoff(store, self.table).unwrap_or(i64::MAX));
         let rows_max = self.ttl.batch_size as usize;
         let Expired { rows, is_complete } = if cases::tracks_reviews(store.catalog().table(self.table)) {
             expire_reviews(store, self.table, cutoff, now_us)

@@ -217,12 +217,14 @@ impl Search<'_, '_> {
         }
 
         let snapshot = self.snapshot;
-        let shared = [TollgateRelabeled::ID, TollgateTimers::ID].map(|id| snapshot.tables.table_id(id));
+        let [relabeled, timers] =
+            [TollgateRelabeled::ID, TollgateTimers::ID].map(|id| snapshot.tables.table_id(id));
         let kinds = [DecisionTable::Labels, DecisionTable::ReviewTimes, DecisionTable::Decisions];
         let by_event_table = kinds.into_iter().flat_map(|kind| snapshot.catalog().decision_tables(kind));
 
-        // The decision ID is the first column of all these tables.
-        for table in shared.into_iter().chain(by_event_table) {
+        // The decision ID is the first column of all these tables. Deleting a decision applies its queued
+        // label change to the totals, so that queue must outlast it.
+        for table in [timers].into_iter().chain(by_event_table).chain([relabeled]) {
             self.indexed_table(
                 table,
                 |partition, reader| {

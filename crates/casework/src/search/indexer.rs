@@ -91,6 +91,33 @@ pub(super) fn step(
     Ok(is_rebasing || has_more_labels || new_rest.is_some() || !progress.stale.is_empty())
 }
 
+/// Brings the totals up to date with a decision that this transaction deletes, because no later step can.
+/// The event's row must still exist, as it holds the label.
+pub fn count_before_delete(policies: &Policies, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
+    let partition = Partition::new(tx);
+    let Some(row) = partition.decision(id) else { return Ok(()) };
+    let decision = DecisionRow(row.row());
+    let is_counted = decision.at() < partition.progress().watermark_us;
+    let counted_label =
+        tx.read().tollgate_relabeled().get(id, decision.at()).map(|change| change.was_fraud());
+    if is_counted && counted_label.is_none() {
+        return Ok(());
+    }
+
+    let mut entry = Entry::read(policies, decision.decision())?;
+    let mut cells = Cells::default();
+    if entry.load_label(partition.store)? == 0 && is_counted {
+        return Ok(());
+    }
+    if is_counted {
+        cells.count(&entry, counted_label.flatten().map(|flag| flag != 0), -1);
+    }
+    cells.count(&entry, entry.is_fraud(), 1);
+
+    drop(entry);
+    totals::store_minutes(tx, &cells)
+}
+
 fn save(tx: &mut Tx<'_>, progress: &Progress) -> Result<(), Abort> {
     tx.tollgate_indexer().upsert(TollgateIndexer {
         id: 0,

@@ -2,7 +2,13 @@
 
 use super::operations::{DAY_US, Harness, NoProgress, small_scratch};
 use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};
+use tollgate_casework::search::{
+    cells::{self, Measure},
+    indexer::{IndexStep, STEP_WORK},
+};
+use tollgate_procedures::builtin::tables::TollgateTotalsRef;
 use tollgate_registry::schema_change::SchemaChange;
+use tollgate_rules::runtime::retention;
 use tollgate_schema::{catalog::PackDef, value::Value};
 use tollgate_storage::tier::{FlushOptions, MemoryDisk, SegmentCache};
 
@@ -51,6 +57,28 @@ impl Fixture {
     fn pay(&mut self, card: i64, shop: i64, age_us: i64) {
         let at = Value::Timestamp(self.harness.0.now_us - age_us);
         self.harness.0.call("pay", (card, shop, card, at)).unwrap();
+    }
+
+    /// Runs the indexer, and returns the number of decisions and of frauds in the daily totals.
+    fn totals(&mut self) -> [i64; 2] {
+        let database = &mut self.harness.0;
+        database.now_us += 1_000_000;
+        for partition in 0..database.stores_mut().len() {
+            while database.call_system_in(partition, &IndexStep { work: STEP_WORK }).unwrap() {}
+        }
+
+        let table = database.catalog().find("TOLLGATE_TOTALS").unwrap();
+        let mut totals = [0; 2];
+        for row in database.stores_mut().iter().flat_map(|store| store.scan(table)) {
+            let row = TollgateTotalsRef::from(row.row());
+            for cell in cells::decode(row.cells()).unwrap().iter() {
+                if row.width_us() == DAY_US && cell.measure == Measure::Decisions {
+                    totals[0] += cell.count;
+                    totals[1] += cell.count * i64::from(cell.is_fraud == Some(true));
+                }
+            }
+        }
+        totals
     }
 
     fn flush(&mut self) {
@@ -167,4 +195,43 @@ fn analyses_read_only_their_period_and_its_windows() {
     let before = fixture.disk.reads();
     assert_eq!(analyze(&fixture), expected);
     assert!(fixture.disk.reads() - before < EVENTS as u64, "{} reads", fixture.disk.reads() - before);
+}
+
+#[test]
+fn erasure_counts_decisions_and_labels_that_the_indexer_has_not_reached() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.totals(), [EVENTS, 0]);
+
+    fixture.pay(1000, 0, 0);
+    fixture.pay(1001, 0, 0);
+    for id in [7, 1000] {
+        fixture.harness.0.call("pay.label", (id, "fraud")).unwrap();
+    }
+
+    fixture.erase(("seller", "0"), 12);
+    assert_eq!(fixture.totals(), [EVENTS + 2, 2]);
+}
+
+#[test]
+fn expiry_spares_decisions_that_the_indexer_has_not_reached() {
+    let mut fixture = Fixture::new();
+    fixture.totals();
+    fixture.pay(1000, 0, 500 * DAY_US);
+
+    let table = fixture.harness.0.catalog().find("TOLLGATE_DECISIONS_OF_PAYS").unwrap();
+    let now_us = fixture.harness.0.now_us;
+    for store in fixture.harness.0.stores_mut() {
+        let cutoff_us = retention::uncounted_cutoff(store, table).unwrap_or(now_us);
+        assert!(store.expire(table, cutoff_us, 1000).is_complete);
+    }
+
+    assert_eq!(fixture.totals(), [EVENTS + 1, 0]);
+    assert!(
+        fixture
+            .harness
+            .0
+            .stores_mut()
+            .iter()
+            .all(|store| retention::uncounted_cutoff(store, table).is_none())
+    );
 }

@@ -37,7 +37,7 @@ fn erasure_finds_data_of_renamed_policies_and_ledgers() {
 
 /// Applies `change` to the pack, erases a wallet, and checks that the tables return to their earlier state.
 fn erase_after(change: impl FnOnce(&mut PackDef)) {
-    const DEPLOYMENT_TABLES: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
+    const RETAINED_TABLES: [&str; 3] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS", "TOLLGATE_TOTALS"];
 
     let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
     let view =
@@ -52,7 +52,7 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
             .catalog()
             .tables
             .iter()
-            .filter(|table| !table.is_stream() && !DEPLOYMENT_TABLES.contains(&&*table.name))
+            .filter(|table| !table.is_stream() && !RETAINED_TABLES.contains(&&*table.name))
             .map(|table| harness.0.table(&table.name))
             .collect()
     };

@@ -11,17 +11,17 @@ use crate::model::{ColumnSource, EventTable, NEVER_US, Policies, Policy, SystemT
 use std::{ops::Bound, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateRebases},
+    builtin::tables::{Tables, TollgateIndexerRef, TollgateRebases},
     transaction::Tx,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, Ttl},
-    decision_tables::{DecisionRow, TTL_BASE, ttl_base},
+    decision_tables::{DecisionRow, DecisionTable, TTL_BASE, ttl_base},
     record::decode_row,
     types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic, key, typed::Access};
+use tollgate_storage::{Store, dynamic, key, tier::Direction, typed::Access};
 
 /// The minimum retention of a decision. The row of an event older than the table's TTL expires immediately,
 /// but retries must still be detected.
@@ -97,6 +97,26 @@ pub fn schedule_rebase(store: &mut Store, before: &Catalog, policies: &Policies)
 fn writers(policies: &Policies, decisions: i32) -> impl Iterator<Item = &Policy> {
     let storing = policies.iter().map(Arc::as_ref).filter(|policy| policy.stores_decisions());
     storing.filter(move |policy| i32::from(policy.sources.records.decisions) == decisions)
+}
+
+/// Returns the latest cutoff that spares the decisions which the indexer has yet to add to the totals, or
+/// `None` if the table has none. This matters only if the indexer was interrupted, such as by an outage.
+pub fn uncounted_cutoff(store: &Store, table: TableId) -> Option<i64> {
+    let definition = store.catalog().table(table);
+    if definition.decision_table()? != DecisionTable::Decisions {
+        return None;
+    }
+
+    let progress = store.scan(store.catalog().find("TOLLGATE_INDEXER")?).next()?;
+    let mut from = Vec::new();
+    key::push_integer(TollgateIndexerRef::from(progress.row()).watermark_us(), Type::Timestamp, &mut from);
+    let oldest = store
+        .reader(table)
+        .index_range(0, Bound::Included(&from), Bound::Unbounded, Direction::Forward)
+        .next()?;
+
+    let age_max_us = (definition.ttl.as_ref()?.period_us - RETRY_US).max(0);
+    Some(DecisionRow(oldest.row()).at().saturating_sub(age_max_us))
 }
 
 /// Returns whether a table must not expire, because some of its base times are out of date.
