@@ -51,6 +51,9 @@ use utoipa::ToSchema;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The time for which a job waits for memory before it is canceled.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// Number of entities per transaction. It is small because the transaction blocks all partitions.
 const BATCH_SIZE: usize = 128;
 
@@ -119,15 +122,16 @@ impl Progress for Job {
         }
 
         self.report_progress()?;
-        let usage = self.service.process.usage();
-        let limit = self.service.config.limits.memory_bytes;
 
-        // Caches and unflushed rows give way when a job needs their memory. The job must end before the
-        // node reaches the limit and rejects writes.
-        let tier = *self.service.board.disk_tier.lock();
-        let used_bytes = usage.used_bytes(limit).saturating_sub(tier.cache_bytes + tier.unflushed_bytes);
-        if !self.frees_space && used_bytes > usage::memory_max(usage, limit) / 10 * 9 {
-            return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
+        // A flush briefly needs additional memory, so pause before concluding that the job does not fit.
+        let started = clock::now();
+        while !self.frees_space && self.is_memory_low() {
+            if started.elapsed() >= MEMORY_WAIT_MAX {
+                return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
+            }
+
+            std::thread::park_timeout(PROGRESS_INTERVAL);
+            self.report_progress()?;
         }
 
         Ok(())
@@ -173,6 +177,16 @@ fn call<C: SystemCall<Answer: Send> + Send>(
 }
 
 impl Job {
+    /// Returns whether the job must stop growing, so that the node does not reject writes. Caches and
+    /// unflushed rows give way when a job needs their memory.
+    fn is_memory_low(&self) -> bool {
+        let usage = self.service.process.usage();
+        let limit = self.service.config.limits.memory_bytes;
+        let tier = *self.service.board.disk_tier.lock();
+        let used_bytes = usage.used_bytes(limit).saturating_sub(tier.cache_bytes + tier.unflushed_bytes);
+        used_bytes > usage::memory_max(usage, limit) / 10 * 9
+    }
+
     /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
     pub fn start<T: Send + 'static>(
         service: &Arc<RulesService>,

@@ -103,7 +103,14 @@ impl SegmentCache {
 
     /// Returns the budget for the resident rows of one table in one partition.
     pub(super) fn resident_bytes(&self) -> usize {
-        (self.bytes_per_table() / 2).min(RESIDENT_BYTES_MAX)
+        let capacity_bytes = self.capacity_bytes.load(Relaxed);
+        self.evict_to(capacity_bytes);
+
+        // Read snapshots retain the resident rows of earlier flushes, which cannot be evicted. New ones give
+        // way to them.
+        let excess_bytes = self.bytes.load(Relaxed).saturating_sub(capacity_bytes);
+        let share = capacity_bytes.saturating_sub(excess_bytes) as f64 / capacity_bytes.max(1) as f64;
+        ((self.bytes_per_table() as f64 * share) as usize / 2).min(RESIDENT_BYTES_MAX)
     }
 
     fn evict_to(&self, bytes: u64) {
