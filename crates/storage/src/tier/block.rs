@@ -47,6 +47,18 @@ pub(super) fn image_bytes(row: RowRef<'_>) -> usize {
     row.fixed.len() + row.tail.len()
 }
 
+/// Frees the spare capacity of a vector. The allocator does not shrink a block that stays at least half full,
+/// so this copies it, unless it is so large that the copy would cause a spike.
+fn trim<T: Copy>(items: &mut Vec<T>) {
+    const COPIED_BYTES_MAX: usize = 16 << 20;
+
+    if items.len() < items.capacity() && size_of_val(&items[..]) <= COPIED_BYTES_MAX {
+        *items = Vec::from(items.as_slice());
+    } else {
+        items.shrink_to_fit();
+    }
+}
+
 impl RowBlock {
     pub(super) fn new(table: &DiskTable) -> RowBlock {
         RowBlock {
@@ -84,10 +96,10 @@ impl RowBlock {
 
     /// Completes the block, and charges it and `overhead_bytes` to the cache until it is dropped.
     pub(super) fn finish(&mut self, overhead_bytes: usize) {
-        self.fixed.shrink_to_fit();
-        self.tails.shrink_to_fit();
-        self.tail_offsets.shrink_to_fit();
-        self.serials.shrink_to_fit();
+        trim(&mut self.fixed);
+        trim(&mut self.tails);
+        trim(&mut self.tail_offsets);
+        trim(&mut self.serials);
 
         let lookup_bytes = size_of_val(&self.tail_offsets[..]) + size_of_val(&self.serials[..]);
         self.bytes = overhead_bytes + self.fixed.len() + self.tails.len() + lookup_bytes;
