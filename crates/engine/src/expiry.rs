@@ -10,7 +10,7 @@ use tollgate_procedures::builtin::{self, exports};
 use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, Ttl},
-    decision_tables,
+    decision_tables::{self, DecisionTable},
     row::RowBuf,
 };
 use tollgate_storage::{Expired, Store, dynamic, tier::DiskError};
@@ -100,6 +100,10 @@ pub struct ExpiryCounts {
 struct TtlTable {
     table: TableId,
     ttl: Ttl,
+    /// For a decision table, the position of its event table among the tables with a TTL.
+    events: Option<usize>,
+    /// The time before which the last run left no rows.
+    reached_us: i64,
     /// The earliest start time of the next run.
     due_us: i64,
     /// Whether the last run failed to read the disk.
@@ -117,11 +121,28 @@ impl Expiry {
             let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
             let expired = ExpiryCounts { table, ..ExpiryCounts::default() };
 
-            Some(TtlTable { table, ttl, is_failing: false, due_us: i64::MIN, expired })
+            Some(TtlTable {
+                table,
+                ttl,
+                events: None,
+                reached_us: i64::MIN,
+                is_failing: false,
+                due_us: i64::MIN,
+                expired,
+            })
         });
 
+        let mut tables = Vec::from_iter(tables);
+        for position in 0..tables.len() {
+            let name = &catalog.table(tables[position].table).name;
+            let records = DecisionTable::ALL.map(|kind| catalog.decision_table_of(kind, name));
+            for expiring in tables.iter_mut().filter(|expiring| records.contains(&Some(expiring.table))) {
+                expiring.events = Some(position);
+            }
+        }
+
         let streams = all().filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
-        Expiry { tables: tables.collect(), streams: streams.collect() }
+        Expiry { tables, streams: streams.collect() }
     }
 
     /// Rebuilds the state for a new catalog, preserving the counts of existing tables.
@@ -147,9 +168,13 @@ impl Expiry {
 
     /// Deletes the rows that have expired at `now_us`, within the limits of each table's pace.
     pub(crate) fn run(&mut self, store: &mut Store, now_us: i64, retention: &Retention) {
-        for expiring in &mut self.tables {
+        for position in 0..self.tables.len() {
+            let events = self.tables[position]
+                .events
+                .map(|events| (self.tables[events].table, self.tables[events].reached_us));
+            let expiring = &mut self.tables[position];
             let start = store.mark();
-            if let Err(error) = DiskError::catch(|| expiring.run(store, now_us)) {
+            if let Err(error) = DiskError::catch(|| expiring.run(store, now_us, events)) {
                 store.rollback_to(start);
                 if !expiring.is_failing {
                     expiring.is_failing = true;
@@ -204,7 +229,8 @@ impl Expiry {
 }
 
 impl TtlTable {
-    fn run(&mut self, store: &mut Store, now_us: i64) {
+    /// Performs the runs that are due. For a decision table, `events` is its event table and how far that is.
+    fn run(&mut self, store: &mut Store, now_us: i64, events: Option<(TableId, i64)>) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
         // The clock may have been set back.
         self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
@@ -218,24 +244,38 @@ impl TtlTable {
             let late_us = now_us.saturating_sub(self.due_us);
             let start_us = if late_us > 1_000_000 { now_us } else { self.due_us };
             self.due_us = start_us + interval_us;
-            self.expire_batch(store, now_us);
+            self.expire_batch(store, now_us, events);
         }
     }
 
-    fn expire_batch(&mut self, store: &mut Store, now_us: i64) {
+    fn expire_batch(&mut self, store: &mut Store, now_us: i64, events: Option<(TableId, i64)>) {
         if retention::is_rebasing(store, self.table) {
             return;
         }
 
-        let cutoff =
-            self.ttl.cutoff(now_us).min(retention::uncounted_cutoff(store, self.table).unwrap_or(i64::MAX));
-        let rows_max = self.ttl.batch_size as usize;
-        let Expired { rows, is_complete } = if cases::tracks_reviews(store.catalog().table(self.table)) {
-            expire_reviews(store, self.table, cutoff, now_us)
-        } else {
-            store.expire(self.table, cutoff, rows_max)
-        };
+        let mut cutoff = self.ttl.cutoff(now_us);
+        let mut owed = store.owed_cutoff(self.table);
+        if let Some((events, reached_us)) = events {
+            // While an event's row exists, its decision must detect retries.
+            cutoff = cutoff.min(reached_us);
+            owed = owed.filter(|_| store.owed_cutoff(events).is_none());
+        }
 
+        let uncounted = retention::uncounted_cutoff(store, self.table).unwrap_or(i64::MAX);
+        let cutoff = cutoff.max(owed.unwrap_or(i64::MIN)).min(uncounted);
+        let rows_max = self.ttl.batch_size as usize;
+        let Expired { rows, is_complete, reached } =
+            if cases::tracks_reviews(store.catalog().table(self.table)) {
+                expire_reviews(store, self.table, cutoff, now_us)
+            } else {
+                store.expire(self.table, cutoff, rows_max)
+            };
+
+        if is_complete && owed.is_some_and(|owed| owed <= cutoff) {
+            store.settle_cutoff(self.table);
+        }
+
+        self.reached_us = reached.saturating_mul(self.ttl.unit_us);
         self.is_failing = false;
         self.expired.rows += rows;
         self.expired.last_rows = rows;
@@ -266,7 +306,7 @@ fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, now_us: i64) -
     // The cutoff lets later runs skip the tombstones.
     let last = reviews.get(REVIEWS_MAX - 1).map(|row| decision_tables::ttl_base(row.as_ref()));
     store.expire(table, last.unwrap_or(cutoff), REVIEWS_MAX);
-    Expired { rows: reviews.len() as u64, is_complete: last.is_none() }
+    Expired { rows: reviews.len() as u64, is_complete: last.is_none(), reached: last.unwrap_or(cutoff) }
 }
 
 #[cfg(test)]

@@ -223,9 +223,36 @@ impl Store {
 
     /// Returns a cutoff that covers all rows that this partition has expired from `table`. See [`CUTOFFS`].
     pub fn recorded_cutoff(&self, table: TableId) -> Option<i64> {
+        self.stored_cutoff(table, 1).max(self.owed_cutoff(table))
+    }
+
+    /// Returns the cutoff that `table` must still reach, whatever its TTL. See [`CUTOFFS`].
+    pub fn owed_cutoff(&self, table: TableId) -> Option<i64> {
+        self.stored_cutoff(table, 2)
+    }
+
+    /// Sets the owed cutoff of `table`, and forgets the recorded one.
+    pub fn owe_cutoff(&mut self, table: TableId, owed: Option<i64>) {
+        self.store_cutoffs(table, None, owed);
+    }
+
+    /// Records that `table` has reached its owed cutoff, which must not apply to rows that are written later.
+    pub fn settle_cutoff(&mut self, table: TableId) {
+        let recorded = self.recorded_cutoff(table).filter(|cutoff| Some(*cutoff) > self.owed_cutoff(table));
+        self.store_cutoffs(table, recorded, None);
+    }
+
+    fn store_cutoffs(&mut self, table: TableId, recorded: Option<i64>, owed: Option<i64>) {
+        let Some(cutoffs) = self.catalog.find(CUTOFFS) else { return };
+        let [recorded, owed] = [recorded, owed].map(|cutoff| cutoff.map_or(Value::Null, Value::BigInt));
+        let row = [Value::Integer(table.into()), recorded, owed];
+        dynamic::upsert(self, cutoffs, &row, &[], 0).expect("expiry may write during a shortage");
+    }
+
+    fn stored_cutoff(&self, table: TableId, column: usize) -> Option<i64> {
         let cutoffs = self.catalog.find(CUTOFFS)?;
         let row = self.row(cutoffs, self.find_int(cutoffs, table.into())?);
-        record::column_value(self.catalog.table(cutoffs), row, 1).as_integer()
+        record::column_value(self.catalog.table(cutoffs), row, column).as_integer()
     }
 
     /// Records that rows before `cutoff` have expired, if `table` is derived or has copies.
@@ -233,10 +260,8 @@ impl Store {
         let has_copies = !self.shapes[usize::from(table)].copies.is_empty();
         if (has_copies || self.catalog.table(table).derived_from().is_some())
             && self.recorded_cutoff(table) < Some(cutoff)
-            && let Some(cutoffs) = self.catalog.find(CUTOFFS)
         {
-            let row = [Value::Integer(table.into()), Value::BigInt(cutoff)];
-            dynamic::upsert(self, cutoffs, &row, &[], 0).expect("expiry may write during a shortage");
+            self.store_cutoffs(table, Some(cutoff), self.owed_cutoff(table));
         }
     }
 

@@ -27,6 +27,8 @@ pub struct Expired {
     pub rows: u64,
     /// Whether all rows before the cutoff are gone.
     pub is_complete: bool,
+    /// The cutoff that was applied, which is earlier than the requested one if there is a backlog.
+    pub reached: i64,
 }
 
 /// Returns the value of an integer or timestamp column, or [`NEVER`] if it is NULL or there is no column.
@@ -75,7 +77,7 @@ impl Store {
         let column = self.ttl_column(table).expect("the table has a TTL");
         let has_views = !self.table(table).views.is_empty();
         if has_views && self.disk(table).is_some_and(|disk| !disk.is_indexed_by(&[column])) {
-            return Expired { rows: 0, is_complete: false };
+            return Expired { rows: 0, is_complete: false, reached: i64::MIN };
         }
 
         let mut due = self.due_rows(table, cutoff, rows_max.saturating_add(1), has_views);
@@ -105,7 +107,11 @@ impl Store {
         self.copy_changes.truncate(copy_changes);
         self.edits.truncate(edits);
         let rows = rows_before.saturating_sub(self.estimated_count(table));
-        Expired { rows: if has_views { rows.min(due.len() as u64) } else { rows }, is_complete }
+        Expired {
+            rows: if has_views { rows.min(due.len() as u64) } else { rows },
+            is_complete,
+            reached: cutoff,
+        }
     }
 
     /// Returns up to `rows_max` of the rows that `cutoff` would delete, oldest first. A tiered table should

@@ -205,7 +205,11 @@ impl Mover<'_> {
                 let target = column_value(table, row, 0);
                 let expired = target.as_integer().unwrap_or_default() as TableId;
                 let latest = mover.sources.iter().filter_map(|store| store.recorded_cutoff(expired)).max();
-                mover.upsert(0, id, &[target, latest.map_or(Value::Null, Value::BigInt)])
+                let owed = mover.sources.iter().filter_map(|store| store.owed_cutoff(expired)).max();
+                let [latest, owed] = [latest, owed].map(|cutoff| cutoff.map_or(Value::Null, Value::BigInt));
+
+                let values = [target, latest, owed];
+                (0..all).try_for_each(|partition| mover.upsert(partition, id, &values))
             }),
             // A backfill is idempotent, so it can start over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {

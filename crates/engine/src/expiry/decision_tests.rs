@@ -95,3 +95,37 @@ fn reviews_and_cases_last_until_a_longer_ttl_ends() {
     expire(&mut database, 61);
     assert_eq!(counts(&database), [0; 6]);
 }
+
+#[test]
+fn decisions_wait_for_the_backlog_and_the_owed_cutoff_of_their_events() {
+    let mut pack = pack("pays", "STOP");
+    pack.files[0].1 = pack.files[0]
+        .1
+        .replace("entities.u = 'k'", "entities = { u = 'k', v = 'id' }")
+        .replace("id < 0", r#"v.pays.within("1d").size() > 5"#);
+    pack.files[1].1 = pack.files[1].1.replace("COLUMN at", "COLUMN at BATCH_SIZE 100");
+    pack.files[1].1.push_str("CREATE INDEX pays_of_id ON pays (id, at);");
+
+    let mut database = Database::new(Registry::new());
+    database.change(SchemaChange::by_pack(database.registry(), &pack, 0).unwrap().0);
+    for id in 0..1_250_i64 {
+        database.call("pays", (1, Value::Timestamp(database.next_us()), id)).unwrap();
+    }
+
+    let counts =
+        |database: &Database| ["PAYS", "TOLLGATE_DECISIONS"].map(|table| database.table(table).rows.len());
+    expire(&mut database, 31);
+    assert_eq!(counts(&database), [1_150, 1_150]);
+
+    // The IDs have all expired, so the other tables must follow.
+    set_ttl(&mut database, "pays", 400);
+    assert_eq!(counts(&database), [150, 1_150]);
+    for expected in [[50, 1_150], [0, 0]] {
+        expire(&mut database, 31);
+        assert_eq!(counts(&database), expected);
+    }
+
+    database.call("pays", (1, Value::Timestamp(database.next_us()), 0)).unwrap();
+    expire(&mut database, 31);
+    assert_eq!(counts(&database), [1, 1], "the owed cutoff no longer applies");
+}

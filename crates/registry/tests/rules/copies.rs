@@ -308,6 +308,25 @@ fn longer_ttl_expires_all_copies_only_as_far_as_the_most_advanced() {
 }
 
 #[test]
+fn dropping_a_ttl_during_a_backlog_refills_the_copies() {
+    let Harness(mut database) = Harness::new(&pack("", true));
+    for id in 0..1_100 {
+        database.call("PAYS.insert", (1, id, "a", 1, Value::Timestamp(id), Value::Null)).unwrap();
+    }
+
+    let catalog = database.catalog();
+    let copy = catalog.copies_of(catalog.find("pays").unwrap()).next().unwrap();
+    for store in database.stores_mut() {
+        store.expire(copy, 2_000, usize::MAX);
+    }
+
+    alter(&mut database, "ALTER TABLE pays DROP TTL");
+    while backfill(&mut database, 100) {}
+    assert_eq!(database.table("pays").rows.len(), 100);
+    assert_copies_match(&database);
+}
+
+#[test]
 fn ledger_entries_can_be_revoked_after_a_key_type_change() {
     let mut pack = pack("", true);
     pack.files[0].1.push_str("\n[rewards]\ntrust = { of = 's', lasts = '9d', most = 5, most_a_day = 5 }");
