@@ -229,6 +229,12 @@ fn failed_reads_are_errors_and_apply_nothing() {
     let mut server = start_tiered();
     let at_us = clock::wall_us() - MINUTE_US;
     succeed(&server, "/pay", &event("first", at_us));
+
+    // If the indexer reached the decision only after the restart, it would cache the event's block.
+    let has_totals = |line: &str| {
+        line.strip_prefix("tollgate_table_rows{table=\"TOLLGATE_TOTALS\"} ").is_some_and(|rows| rows != "0")
+    };
+    wait::until_true(|| send(&server, "/metrics", &Json::Null).body.lines().any(has_totals)).unwrap();
     flush(&server);
 
     // Recent rows stay in memory until a restart.
