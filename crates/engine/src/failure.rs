@@ -67,6 +67,15 @@ impl Failure {
         Failure::new(FailureKind::NoSpace, format!("writes are temporarily rejected: {shortage}; {remedy}"))
     }
 
+    /// Creates the failure of a transaction whose effects could fill the disk.
+    pub(crate) fn no_log_space(bytes: usize) -> Failure {
+        let remedy = "shorten a TTL, drop a table, change fewer rows at a time or add capacity";
+        Failure::new(
+            FailureKind::NoSpace,
+            format!("the disk is too full to log {bytes} bytes of changes; {remedy}"),
+        )
+    }
+
     /// Converts the reason for a rollback into a failure. `catalog` resolves table names.
     pub fn from_abort(abort: Abort, catalog: &Catalog) -> Failure {
         match abort {

@@ -19,7 +19,10 @@ use crate::{
     replies::Replies,
     running::CallTracker,
 };
-use std::{mem::take, sync::Arc};
+use std::{
+    mem::take,
+    sync::{Arc, atomic::AtomicU64},
+};
 use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::PartitionSet;
 use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
@@ -117,6 +120,8 @@ pub struct Job {
     stopwatch: Option<Stopwatch>,
     /// If `None`, no call is treated as long.
     short_procedures: Option<Arc<ShortProcedures>>,
+    /// The bytes that large transactions, and deletions during a shortage, may still add to the log.
+    log_budget: Option<Arc<AtomicU64>>,
     scope: Scope,
     /// A stack with one savepoint per partition for the call, and another for an ingest record.
     savepoints: Vec<Savepoint>,
@@ -140,6 +145,7 @@ impl Job {
             suspended: None,
             stopwatch: None,
             short_procedures: None,
+            log_budget: None,
             scope: Scope::default(),
             savepoints: Vec::new(),
         }
@@ -148,6 +154,11 @@ impl Job {
     /// Enables execution time statistics and the isolation of long calls.
     pub fn timed(self, stopwatch: Stopwatch, short_procedures: Arc<ShortProcedures>) -> Job {
         Job { stopwatch: Some(stopwatch), short_procedures: Some(short_procedures), ..self }
+    }
+
+    /// Makes the job roll back transactions that could fill the disk. The caller replenishes `bytes`.
+    pub fn with_log_budget(self, bytes: Arc<AtomicU64>) -> Job {
+        Job { log_budget: Some(bytes), ..self }
     }
 
     /// Returns the tracker of the running call, for the watchdog. Each long call has a new one.

@@ -407,7 +407,7 @@ async fn wait_for_leadership(core: &Core) -> Result<()> {
 
 /// Configures the allocator and prefaults `memory.ready_bytes`, as far as the memory limit allows.
 fn prepare_memory(config: &Config) {
-    allocator::retain_freed_memory();
+    allocator::set_purge_delay(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
     let available = usage::prefault_bytes_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
     let bytes = config.memory.ready_bytes.min(available);
     if bytes > 0 {
@@ -694,6 +694,7 @@ fn check_usage(core: &Core, space: &DiskSpace, usage: usage::Usage, buffers: &mu
         |limit| usage::write_rejection_reason(usage, limit, space.free_bytes_min(), before.is_some());
     let rejection = reason(limit + excess_max).and_then(|_| reason(limit));
 
+    core.executors.set_log_budget(space.log_budget_bytes());
     let full_peer = core.replication.change(|consensus| {
         consensus.set_disk_critical(usage.disk_free_bytes < space.critical_bytes());
         consensus.full_quorum_member()

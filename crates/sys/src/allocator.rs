@@ -115,16 +115,21 @@ unsafe impl GlobalAlloc for Allocator {
 /// Makes mimalloc retain freed memory for ten minutes, unless `MIMALLOC_PURGE_DELAY` overrides the default.
 /// Returning memory to the operating system splits transparent huge pages. With a short delay, the pages
 /// copied during each snapshot would also need fresh memory, which causes page faults.
-pub fn retain_freed_memory() {
+///
+/// Under a small memory limit, nothing is retained, because that alone could make the node reject writes.
+pub fn set_purge_delay(limit_bytes: u64) {
     /// `mi_option_purge_delay` in mimalloc 3; the bindings have no constant for it.
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
     const DEFAULT_MS: c_long = 1_000;
     const RETAIN_MS: c_long = 600_000;
+    const RETAINING_LIMIT_BYTES_MIN: u64 = 256 << 20;
+
+    let delay_ms = if limit_bytes < RETAINING_LIMIT_BYTES_MIN { 0 } else { RETAIN_MS };
 
     // SAFETY: both functions check the option number and access one integer in mimalloc's option table.
     unsafe {
         if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
-            libmimalloc_sys::mi_option_set(PURGE_DELAY, RETAIN_MS);
+            libmimalloc_sys::mi_option_set(PURGE_DELAY, delay_ms);
         }
     }
 }

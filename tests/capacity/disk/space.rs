@@ -35,6 +35,8 @@ fn check(fault: Fault, remedy: &str) -> Server {
     faults::set(&server, fault);
     if fault == Fault::LowDiskSpace {
         server.wait_for_log("writes are rejected");
+        let reply = server.http_sql("DELETE FROM notes WHERE id >= 10");
+        assert!(reply.status == 503 && reply.body.contains("too full to log"), "{}", reply.body);
     }
     succeed(&server, "/api/v1/sql", &json!({ "sql": remedy }));
     wait::until_true(|| file_bytes(&server) < before_bytes / 2).unwrap();

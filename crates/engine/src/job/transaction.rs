@@ -15,6 +15,7 @@ use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
+    sync::atomic::Ordering::Relaxed,
 };
 use tollgate_cluster::planted_bug::PlantedBug;
 use tollgate_procedures::{
@@ -74,6 +75,14 @@ impl Job {
             }
         };
 
+        let effect_bytes = self.effect_bytes(scope) - bytes_before;
+        if !self.spend_log_budget(request, effect_bytes as u64) {
+            self.replies.bytes.truncate(start);
+            self.roll_back(scope, 0);
+            self.replies.fail(batch, call, Failure::no_log_space(effect_bytes));
+            return Ok(CallOutcome::Failed);
+        }
+
         debug_assert_eq!(self.savepoints.len(), scope.ids.len(), "unbalanced savepoints");
         self.replies.close_frame(&batch.sink, batch.received_us);
 
@@ -93,8 +102,22 @@ impl Job {
             self.partition(0).record_transaction();
         }
 
-        self.round_bytes += self.effect_bytes(scope) - bytes_before;
+        self.round_bytes += effect_bytes;
         Ok(CallOutcome::Committed(decision))
+    }
+
+    /// Returns whether the log has space for a transaction. Admission control covers small ones, except
+    /// for the deletions that it admits during a shortage.
+    #[inline]
+    fn spend_log_budget(&self, request: &Request<'_>, bytes: u64) -> bool {
+        const SMALL_BYTES_MAX: u64 = 256 << 10;
+
+        let is_exempt = bytes <= SMALL_BYTES_MAX && !request.batch.allows_only_deletes(request.registered)
+            || request.call.payload_kind == PayloadKind::Ingest;
+        is_exempt
+            || self.log_budget.as_ref().is_none_or(|budget| {
+                budget.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+            })
     }
 
     /// Rolls a call back, and queues its failure unless it will be restarted.

@@ -106,6 +106,19 @@ impl DiskSpace {
         self.free_bytes().saturating_sub(usage::disk_resume_bytes(self.free_bytes_min()))
     }
 
+    /// Returns how much may be logged before the next check, such that a snapshot still fits afterward.
+    pub fn log_budget_bytes(&self) -> u64 {
+        // Even a full disk admits a `TRUNCATE`, which the reserve covers.
+        const BYTES_MIN: u64 = 4 << 10;
+
+        if self.limit_bytes == 0 {
+            return u64::MAX;
+        }
+
+        // One third each is for the log, for the snapshot, and for entries that are not yet written.
+        (self.free_bytes().saturating_sub(self.floor_bytes()) / 3).max(BYTES_MIN)
+    }
+
     /// Returns the space for a download that replaces existing files, and so may briefly exceed the limit.
     pub(crate) fn download_bytes_max(&self) -> u64 {
         self.free_bytes().saturating_sub(self.floor_bytes())

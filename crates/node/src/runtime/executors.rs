@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -36,6 +36,7 @@ pub(super) struct Shared {
     pub is_tiered: AtomicBool,
     pub queue_depth: AtomicUsize,
     pub heartbeat: AtomicBool,
+    pub log_budget: Arc<AtomicU64>,
     /// Set while a partition builds totals or summaries, so that ticks do not slow down.
     pub is_building_windows: AtomicBool,
 }
@@ -68,6 +69,7 @@ impl Executors {
             is_tiered: AtomicBool::new(false),
             queue_depth: AtomicUsize::new(0),
             heartbeat: AtomicBool::new(false),
+            log_budget: Arc::new(u64::MAX.into()),
             is_building_windows: AtomicBool::new(false),
         }))
     }
@@ -88,6 +90,11 @@ impl Executors {
     /// Returns the approximate number of waiting calls.
     pub fn queue_depth(&self) -> u32 {
         self.0.queue_depth.load(Relaxed) as u32
+    }
+
+    /// Sets the bytes that large transactions, and deletions during a shortage, may add to the log.
+    pub fn set_log_budget(&self, bytes: u64) {
+        self.0.log_budget.store(bytes, Relaxed);
     }
 
     /// Returns whether any partition has rows on disk.

@@ -249,7 +249,7 @@ impl Scrubber {
             "this node repairs itself from another member. Check the disk, and restore a backup if no member \
              has an intact copy"
         } else {
-            "calls that need its rows fail until they expire. Check the disk, and restore a backup with \
+            "calls that need its rows fail, and expiry may stop. Check the disk, and restore a backup with \
              `tollgate restore` (see docs/operations/backup.md)"
         }
     }

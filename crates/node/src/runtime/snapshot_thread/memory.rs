@@ -125,7 +125,10 @@ impl Snapshots {
             let filter_capacity = budget.cache_bytes / 2;
             tier.engine.set_filter_capacity(filter_capacity);
             tier.cache.set_capacity(budget.cache_bytes - tier.engine.filter_bytes().min(filter_capacity));
-            self.memory.is_short = unflushed_bytes >= budget.flush_bytes;
+
+            // A node that rejects writes never uses up the budget, but still needs the memory back.
+            let is_stuck = used > limit / 20 * 19 && self.memory.is_idle() && unflushed_bytes > limit / 256;
+            self.memory.is_short = unflushed_bytes >= budget.flush_bytes || is_stuck;
 
             // Waiting is pointless while snapshots fail.
             if self.retry_at.is_none() {
