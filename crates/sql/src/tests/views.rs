@@ -47,6 +47,8 @@ fn check(domains: &[Domain], expressions: &str) {
         let view = results(&schema, "SELECT k FROM v", &rows);
         let query = results(&table, &format!("SELECT {expr} FROM t"), &rows);
         for ((row, view), query) in rows.iter().zip(view).zip(query) {
+            // Both zeros form one group, which a view stores as 0.0 on every replica.
+            let query = query.map(|text| text.replace("Float(-0.0)", "Float(0.0)"));
             assert_eq!(view, query, "view and query differ: {expr} for {row:?} in {table}");
         }
     }
