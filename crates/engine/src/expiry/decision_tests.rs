@@ -118,7 +118,8 @@ fn decisions_wait_for_the_backlog_and_the_owed_cutoff_of_their_events() {
     assert_eq!(counts(&database), [1_150, 1_150]);
 
     // The IDs have all expired, so the other tables must follow.
-    set_ttl(&mut database, "pays", 400);
+    let ddl = "ALTER TABLE pays ALTER USING TTL 400 DAYS ON COLUMN at BATCH_SIZE 100";
+    database.change(SchemaChange::by_ddl(database.registry(), ddl, database.now_us).unwrap().0);
     assert_eq!(counts(&database), [150, 1_150]);
     for expected in [[50, 1_150], [0, 0]] {
         expire(&mut database, 31);
