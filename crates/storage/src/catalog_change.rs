@@ -504,7 +504,9 @@ fn is_same_view(before: &Catalog, old: &TableDef, after: &Catalog, new: &TableDe
 pub(crate) fn keeps_groups(before: &Catalog, after: &Catalog, id: TableId) -> bool {
     let Some(old) = before.tables.get(usize::from(id)) else { return false };
     let new = after.table(id);
-    let (TableKind::View(old_view), TableKind::View(new_view)) = (&old.kind, &new.kind) else { return false };
+    let TableKind::View(old_view) = &old.kind else { return false };
+    let TableKind::View(new_view) = &new.kind else { return false };
+
     let is_stored = !ViewPlan::is_virtual(before, old_view) && !ViewPlan::is_virtual(after, new_view);
     let source = new_view.source;
     if !is_stored || old_view.source != source || !is_same_view(before, old, after, new) {

@@ -85,7 +85,7 @@ pub(super) fn step(
     if progress != before {
         save(tx, &progress)?;
     }
-    // This is the one background pass over decisions, and it runs after every schema change and failover.
+    // This is the only background scan of decisions, and it runs after every schema change and failover.
     let is_rebasing = retention::rebase_step(policies, tx, (work / LOOKUP_WORK) as usize)?;
 
     Ok(is_rebasing || has_more_labels || new_rest.is_some() || !progress.stale.is_empty())

@@ -1,7 +1,7 @@
 //! Pauses expiry in all partitions after a batch that outlasts its tick, for about as long as it overran.
 //!
-//! Without the pause, a backlog of expired rows on disk would always keep some partition busy, which starves
-//! multi-partition calls.
+//! Without the pause, a backlog of disk rows that a view or case must retract would always keep some
+//! partition busy, which starves multi-partition calls.
 
 use std::sync::{Arc, Weak};
 

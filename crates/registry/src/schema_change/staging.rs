@@ -244,7 +244,7 @@ impl SchemaChange {
         for need in all.flat_map(|pending| &pending.needs) {
             add_index(&mut after, need);
 
-            // A table that cannot be carried over is built anew when its deployment is planned again.
+            // A table that cannot be reused is rebuilt when its deployment is planned again.
             if let Some(id) = need.derived
                 && usize::from(id) < self.before.tables.len()
                 && after.table(id).is_dropped()

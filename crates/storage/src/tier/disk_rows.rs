@@ -265,8 +265,7 @@ impl DiskRows {
         merge(rows, memory, order, direction)
     }
 
-    /// Serves an index that is not built yet. Each pass over the table yields the next batch of
-    /// entries.
+    /// Serves an index that is not built yet. Each table scan yields the next batch of entries.
     fn unindexed_range(
         &self,
         columns: &[KeyColumn],

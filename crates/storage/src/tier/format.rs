@@ -151,7 +151,7 @@ pub(super) struct DiskIndex {
     pub(super) build: Option<Pass>,
 }
 
-/// The progress of a pass over all disk rows of a table.
+/// The progress of an incremental scan of all disk rows of a table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pass {
     /// The first locator that has not been visited.

@@ -1,6 +1,6 @@
 //! The building of new indexes on disk, and the conversion of rows to the current layout.
 //!
-//! Both pass over all disk rows of a table. Each flush takes one bounded step, so that it still frees memory
+//! Both scan all disk rows of a table. Each flush takes one bounded step, so that it still frees memory
 //! promptly. The position is part of the table's metadata, and survives a restart.
 
 use super::{

@@ -31,7 +31,7 @@ use tollgate_schema::{
 /// The estimated memory that a row needs for each index or hash table.
 const LOOKUP_BYTES: u64 = 48;
 
-/// A pass over the disk rows of a table, made by the transaction that changes the catalog.
+/// A scan of the disk rows of a table, made by the transaction that changes the catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskScan {
     pub table: TableId,
@@ -77,7 +77,7 @@ fn adds_unique_index(old: &TableDef, new: &TableDef) -> bool {
 }
 
 impl Store {
-    /// Returns every pass over disk rows that a change to the catalog `next` would make. Performs no I/O.
+    /// Returns every scan of disk rows that a change to the catalog `next` would make. Performs no I/O.
     pub fn disk_scans(&self, next: &Catalog) -> Vec<DiskScan> {
         let mut scans = Vec::new();
         for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {

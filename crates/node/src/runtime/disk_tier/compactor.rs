@@ -17,7 +17,7 @@ use tollgate_lsm::Purge;
 use tollgate_storage::tier::TreeId;
 use tollgate_sys::clock;
 
-/// Interval between passes over the trees while the thread is idle or purging.
+/// Interval between checks of the trees while the thread is idle or purging.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a tree is left alone after its compaction has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

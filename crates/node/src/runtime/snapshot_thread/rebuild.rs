@@ -17,7 +17,7 @@ use tollgate_engine::{
 use tollgate_storage::{Store, tier::DiskError};
 use tollgate_sys::clock;
 
-/// Passes over the WAL before the partition is locked. Each replays what arrived during the previous one.
+/// Number of WAL replays before the partition is locked. Each applies what arrived during the previous one.
 const UNLOCKED_PASSES: usize = 4;
 
 impl Snapshots {
