@@ -23,10 +23,6 @@ const OMITTED_PREFIX: &str = "TOLLGATE_OMITTED_";
 /// key at which its backfill resumes. The key is NULL if only other partitions have work left.
 pub const BACKFILLS: &str = "TOLLGATE_BACKFILLS";
 
-/// The table with the latest cutoff at which a partition has expired a derived table or the source of a copy.
-/// After a TTL was lengthened, `OWED` is the cutoff that a table must still reach to agree with the others.
-pub const CUTOFFS: &str = "TOLLGATE_CUTOFFS";
-
 /// The table of the deployments that wait for derived tables or indexes. Only partition 0 has rows.
 pub const PENDING_DEPLOYMENTS: &str = "TOLLGATE_PENDING_DEPLOYMENTS";
 
@@ -236,11 +232,10 @@ fn parse_table(text: &str) -> TableDef {
     ddl::parse(text).expect("the generated DDL is valid").tables.remove(0)
 }
 
-/// Creates [`BACKFILLS`], [`CUTOFFS`] and [`PENDING_DEPLOYMENTS`] if they are missing.
+/// Creates [`BACKFILLS`] and [`PENDING_DEPLOYMENTS`] if they are missing.
 pub fn add_system_tables(catalog: &mut Catalog) {
     for (name, columns) in [
         (BACKFILLS, "TARGET INTEGER NOT NULL, RESUME_AT VARBINARY(1048576), ROWS_DONE BIGINT"),
-        (CUTOFFS, "TARGET INTEGER NOT NULL, CUTOFF BIGINT, OWED BIGINT"),
         (
             PENDING_DEPLOYMENTS,
             "TARGET VARCHAR(1024) NOT NULL, DETAILS VARBINARY(1048576), DDL VARBINARY(1048576)",

@@ -253,21 +253,19 @@ impl Model {
     pub(crate) fn check_decisions(&self) -> Coverage {
         let mut coverage = Coverage::default();
         let mut histories: BTreeMap<(usize, i64), Vec<&Event>> = BTreeMap::new();
-        let mut unseen_by_card = BTreeMap::new();
+        let mut unseen_by_key = BTreeMap::new();
 
         for event in &self.events {
             self.check_version(event);
-
-            // Only the source table is checked, because a rebuilt copy can lag behind its predecessor.
-            let card = event.keys[0];
-            let unseen = histories.get(&(0, card)).map_or(0, Vec::len) as i64 - event.decision.features[0][0];
-            let unseen_before = unseen_by_card.insert(card, unseen).unwrap_or(0);
-            assert!(unseen >= unseen_before, "expired rows reappeared: {event:?}");
 
             for (entity, key) in event.keys.into_iter().enumerate() {
                 let history = histories.entry((entity, key)).or_default();
                 if entity < entities_of(event.decision.version).len() {
                     self.check_window(event, entity, history, &mut coverage);
+
+                    let unseen = history.len() as i64 - event.decision.features[entity][0];
+                    let unseen_before = unseen_by_key.insert((entity, key), unseen).unwrap_or(0);
+                    assert!(unseen >= unseen_before, "expired rows reappeared: {event:?}");
                 }
                 history.push(event);
             }

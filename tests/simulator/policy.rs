@@ -115,6 +115,9 @@ pub(super) fn check(history: &BTreeMap<i64, Observation>, stores: &[&Store], end
     let is_complete = |copy: &TableId| stores[0].find_int(backfills, (*copy).into()).is_none();
     let copies = Vec::from_iter(catalog.copies_of(table).filter(is_complete));
     assert!(copies.len() >= 2, "devices and merchants must have complete entity copies");
+
+    let count = |table: TableId| stores.iter().map(|store| store.count(table)).sum::<u64>();
+    assert!(copies.iter().all(|copy| count(*copy) == count(table)), "a copy has expired at its own pace");
     for table in copies.into_iter().chain([table]) {
         model.check_rows(&catalog.table(table).name, stores.iter().flat_map(|store| rows(store, table)));
     }

@@ -49,6 +49,8 @@ pub struct Engine {
     lagging: PartitionSet,
     /// The partitions that have rows on disk.
     tiered: PartitionSet,
+    /// The time at which [`Partition::expire_global`] is due, as of the last visit of partition 0.
+    global_expiry_due_us: i64,
     /// The total weight of the work that is neither running nor finished.
     waiting_weight: usize,
     /// The total size of the unfinished calls.
@@ -124,6 +126,7 @@ impl Engine {
             leader_epoch: None,
             unready: PartitionSet::EMPTY,
             lagging: PartitionSet::EMPTY,
+            global_expiry_due_us: i64::MIN,
             waiting_weight: 0,
             queued_bytes: 0,
             connections: FxHashMap::default(),
@@ -272,6 +275,11 @@ impl Engine {
     /// Returns whether any partition has rows on disk.
     pub fn is_tiered(&self) -> bool {
         !self.tiered.is_empty()
+    }
+
+    /// Returns whether [`Partition::expire_global`] should run.
+    pub fn is_global_expiry_due(&self, now_us: i64) -> bool {
+        self.is_serving() && now_us >= self.global_expiry_due_us
     }
 
     /// Advances the timers by one tick.

@@ -1,6 +1,12 @@
 //! Expiry of rows in `USING TTL` tables, old stream rows and old idempotency sessions.
 //!
-//! The leader advances each table's cutoff in an ordinary transaction. See [`Store::expire`].
+//! The leader advances each table's cutoff in an ordinary transaction. See [`expire`]. The tables are
+//! consistent after every such transaction, so a TTL can change at any time:
+//!
+//! - A *global* table, which is replicated or has derived rows in other partitions, expires in all partitions
+//!   at once, together with its entity copies.
+//! - Reviews, then decisions with their labels, and then decision IDs follow the events. None of them
+//!   passes the time that its predecessor has reached.
 
 #[cfg(test)]
 mod decision_tests;
@@ -11,9 +17,10 @@ use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, Ttl},
     decision_tables::{self, DecisionTable},
+    derived,
     row::RowBuf,
 };
-use tollgate_storage::{Expired, Store, dynamic, tier::DiskError};
+use tollgate_storage::{Expired, Store, dynamic, expire, tier::DiskError};
 
 /// Retention limits for streams and idempotency sessions.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -100,8 +107,14 @@ pub struct ExpiryCounts {
 struct TtlTable {
     table: TableId,
     ttl: Ttl,
-    /// For a decision table, the position of its event table among the tables with a TTL.
-    events: Option<usize>,
+    is_global: bool,
+    /// The event table, if this is one of its decision tables.
+    events: Option<TableId>,
+    /// The labels, if this table holds decisions.
+    labels: Option<TableId>,
+    predecessor: Option<Predecessor>,
+    /// The time that the predecessor has reached.
+    limit_us: i64,
     /// The time before which the last run left no rows.
     reached_us: i64,
     /// The earliest start time of the next run.
@@ -111,35 +124,32 @@ struct TtlTable {
     expired: ExpiryCounts,
 }
 
+/// The table whose rows must expire first.
+#[derive(Clone, Copy, Debug)]
+enum Predecessor {
+    SamePartition(TableId),
+    AllPartitions(TableId),
+}
+
+/// At the default pace, the number of batches that the partitions share in a run on a global table.
+const GLOBAL_BATCHES_MAX: usize = 8;
+
+/// The number of touched rows from which a global table expires at every tick, to keep each run short.
+const BUSY_ROWS_MIN: usize = 100;
+
 /// Maximum number of overdue runs performed in one tick.
 const RUNS_PER_TICK_MAX: u32 = 8;
 
 impl Expiry {
     pub(crate) fn new(catalog: &Catalog) -> Expiry {
         let all = || catalog.tables.iter().zip(0..);
-        let tables = all().filter_map(|(def, table)| {
-            let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
-            let expired = ExpiryCounts { table, ..ExpiryCounts::default() };
+        let remote_sources = derived::remote_sources(catalog, derived::Wanted::new());
+        let mut tables = Vec::from_iter(all().filter_map(|(_, table)| {
+            TtlTable::new(catalog, table, catalog.is_replicated(table) || remote_sources.contains(&table))
+        }));
 
-            Some(TtlTable {
-                table,
-                ttl,
-                events: None,
-                reached_us: i64::MIN,
-                is_failing: false,
-                due_us: i64::MIN,
-                expired,
-            })
-        });
-
-        let mut tables = Vec::from_iter(tables);
-        for position in 0..tables.len() {
-            let name = &catalog.table(tables[position].table).name;
-            let records = DecisionTable::ALL.map(|kind| catalog.decision_table_of(kind, name));
-            for expiring in tables.iter_mut().filter(|expiring| records.contains(&Some(expiring.table))) {
-                expiring.events = Some(position);
-            }
-        }
+        // Predecessors run first.
+        tables.sort_by_key(|expiring| (expiring.labels.is_some(), expiring.predecessor.is_some()));
 
         let streams = all().filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
         Expiry { tables, streams: streams.collect() }
@@ -166,21 +176,50 @@ impl Expiry {
         self.tables.iter().any(|expiring| expiring.ttl.max_frequency > 1 || is_behind(expiring))
     }
 
-    /// Deletes the rows that have expired at `now_us`, within the limits of each table's pace.
+    /// Returns the time at which [`Expiry::run_global`] is due.
+    pub(crate) fn global_due_us(&self) -> i64 {
+        let global = self.tables.iter().filter(|expiring| expiring.is_global);
+        global.map(|expiring| expiring.due_us).min().unwrap_or(i64::MAX)
+    }
+
+    fn reached_us(&self, table: TableId) -> i64 {
+        let found = self.tables.iter().find(|expiring| expiring.table == table);
+        found.map_or(i64::MIN, |expiring| expiring.reached_us)
+    }
+
+    /// Deletes the expired rows of global tables, given the state and the store of every partition.
+    pub(crate) fn run_global(states: &mut [&mut Expiry], stores: &mut [&mut Store], now_us: i64) {
+        for position in 0..states[0].tables.len() {
+            // During a rebase, a decision can have a later base time than its ID.
+            if let Some(Predecessor::AllPartitions(table)) = states[0].tables[position].predecessor
+                && !stores.iter().any(|store| retention::is_rebasing(store, table))
+            {
+                let slowest_us = states.iter().map(|state| state.reached_us(table)).fold(i64::MAX, i64::min);
+                for state in states.iter_mut() {
+                    state.tables[position].set_limit(slowest_us);
+                }
+            }
+
+            if states[0].tables[position].is_global {
+                let mut parts = Vec::from_iter(states.iter_mut().map(|state| &mut state.tables[position]));
+                TtlTable::run(&mut parts, stores, now_us);
+            }
+        }
+    }
+
+    /// Deletes the other rows that have expired at `now_us`, within the limits of each table's pace.
     pub(crate) fn run(&mut self, store: &mut Store, now_us: i64, retention: &Retention) {
         for position in 0..self.tables.len() {
-            let events = self.tables[position]
-                .events
-                .map(|events| (self.tables[events].table, self.tables[events].reached_us));
+            if let Some(Predecessor::SamePartition(table)) = self.tables[position].predecessor {
+                let reached_us = self.reached_us(table);
+                self.tables[position].set_limit(reached_us);
+            }
+
+            // The clock may have been set back.
             let expiring = &mut self.tables[position];
-            let start = store.mark();
-            if let Err(error) = DiskError::catch(|| expiring.run(store, now_us, events)) {
-                store.rollback_to(start);
-                if !expiring.is_failing {
-                    expiring.is_failing = true;
-                    let table = &store.catalog().table(expiring.table).name;
-                    tracing::error!(%table, %error, "cannot expire rows; retrying");
-                }
+            expiring.due_us = expiring.due_us.min(now_us.saturating_add(expiring.interval_us()));
+            if !expiring.is_global {
+                TtlTable::run(&mut [expiring], &mut [&mut *store], now_us);
             }
         }
 
@@ -229,63 +268,142 @@ impl Expiry {
 }
 
 impl TtlTable {
-    /// Performs the runs that are due. For a decision table, `events` is its event table and how far that is.
-    fn run(&mut self, store: &mut Store, now_us: i64, events: Option<(TableId, i64)>) {
-        let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
-        // The clock may have been set back.
-        self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
+    /// Returns `None` if the table has no TTL, or expires together with another table.
+    fn new(catalog: &Catalog, table: TableId, is_global: bool) -> Option<TtlTable> {
+        let def = catalog.table(table);
+        let ttl = def.ttl.clone()?;
+        if !matches!(def.kind, TableKind::Table(_)) || def.copy_source().is_some() {
+            return None;
+        }
 
+        let kind = def.decision_table();
+        let table_of = |kind, events: TableId| catalog.decision_table_of(kind, &catalog.table(events).name);
+        let events = kind.and_then(|kind| {
+            let mut expiring =
+                (0..catalog.tables.len() as TableId).filter(|id| catalog.table(*id).ttl.is_some());
+            expiring.find(|id| !catalog.table(*id).is_internal() && table_of(kind, *id) == Some(table))
+        });
+
+        let predecessor = match kind {
+            Some(DecisionTable::ReviewTimes) => events.map(Predecessor::SamePartition),
+            Some(DecisionTable::Decisions) => {
+                Some(Predecessor::SamePartition(table + DecisionTable::ReviewTimes as TableId))
+            }
+            Some(DecisionTable::Labels) => return None,
+            None => def
+                .decision_ids_source()
+                .and_then(|source| table_of(DecisionTable::Decisions, source))
+                .map(Predecessor::AllPartitions),
+        };
+
+        Some(TtlTable {
+            table,
+            ttl,
+            is_global,
+            events,
+            labels: (kind == Some(DecisionTable::Decisions))
+                .then(|| table + DecisionTable::Labels as TableId),
+            predecessor,
+            limit_us: if predecessor.is_some() { i64::MIN } else { i64::MAX },
+            reached_us: i64::MIN,
+            due_us: i64::MIN,
+            is_failing: false,
+            expired: ExpiryCounts { table, ..ExpiryCounts::default() },
+        })
+    }
+
+    fn interval_us(&self) -> i64 {
+        1_000_000 / i64::from(self.ttl.max_frequency.max(1))
+    }
+
+    fn has_default_pace(&self) -> bool {
+        (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE
+    }
+
+    /// Records the time that the predecessor has reached, and follows it without delay.
+    fn set_limit(&mut self, limit_us: i64) {
+        if limit_us > self.limit_us {
+            self.due_us = i64::MIN;
+        }
+        self.limit_us = limit_us;
+    }
+
+    /// Performs the runs that are due. `parts` has the table's state for each store. The first sets the pace.
+    fn run(parts: &mut [&mut TtlTable], stores: &mut [&mut Store], now_us: i64) {
         for _ in 0..RUNS_PER_TICK_MAX {
-            if now_us < self.due_us {
+            let first = &mut *parts[0];
+            if now_us < first.due_us {
                 return;
             }
 
             // Do not catch up on runs that are more than a second overdue.
-            let late_us = now_us.saturating_sub(self.due_us);
-            let start_us = if late_us > 1_000_000 { now_us } else { self.due_us };
-            self.due_us = start_us + interval_us;
-            self.expire_batch(store, now_us, events);
+            let late_us = now_us.saturating_sub(first.due_us);
+            let start_us = if late_us > 1_000_000 { now_us } else { first.due_us };
+            first.due_us = start_us + first.interval_us();
+            let Some(results) = first.try_batch(stores, now_us) else { return };
+
+            // With the default settings, a table that receives more than 1,000 rows per second would grow
+            // forever. Run again at the next tick if the batch was full.
+            let touched: usize = results.iter().map(|result| result.touched).sum();
+            let is_busy = stores.len() > 1 && touched >= BUSY_ROWS_MIN;
+            if first.has_default_pace() && (is_busy || !results[0].is_complete) {
+                first.due_us = now_us + 1;
+            }
+
+            for (part, result) in parts.iter_mut().zip(results) {
+                part.reached_us = result.reached.saturating_mul(part.ttl.unit_us);
+                part.expired.rows += result.rows;
+                part.expired.last_rows = result.rows;
+                part.expired.last_us = now_us;
+            }
         }
     }
 
-    fn expire_batch(&mut self, store: &mut Store, now_us: i64, events: Option<(TableId, i64)>) {
-        if retention::is_rebasing(store, self.table) {
-            return;
+    /// Expires one batch, or rolls it back in all stores if a disk read fails.
+    fn try_batch(&mut self, stores: &mut [&mut Store], now_us: i64) -> Option<Vec<Expired>> {
+        let savepoints = Vec::from_iter(stores.iter().map(|store| store.mark()));
+        let outcome = DiskError::catch(|| self.expire_batch(stores, now_us));
+
+        if let Err(error) = &outcome {
+            for (store, savepoint) in stores.iter_mut().zip(savepoints) {
+                store.rollback_to(savepoint);
+            }
+
+            if !self.is_failing {
+                let table = &stores[0].catalog().table(self.table).name;
+                tracing::error!(%table, %error, "cannot expire rows; retrying");
+            }
         }
 
-        let mut cutoff = self.ttl.cutoff(now_us);
-        let mut owed = store.owed_cutoff(self.table);
-        if let Some((events, reached_us)) = events {
-            // While an event's row exists, its decision must detect retries.
-            cutoff = cutoff.min(reached_us);
-            owed = owed.filter(|_| store.owed_cutoff(events).is_none());
+        self.is_failing = outcome.is_err();
+        outcome.ok().flatten()
+    }
+
+    /// Returns the result for each store, or `None` if expiry is suspended.
+    fn expire_batch(&self, stores: &mut [&mut Store], now_us: i64) -> Option<Vec<Expired>> {
+        // By an outdated base time, a decision could expire before its event.
+        let store = &mut *stores[0];
+        if retention::is_rebasing(store, self.table)
+            && self.events.is_some_and(|events| !store.is_empty(events))
+        {
+            return None;
         }
 
         let uncounted = retention::uncounted_cutoff(store, self.table).unwrap_or(i64::MAX);
-        let cutoff = cutoff.max(owed.unwrap_or(i64::MIN)).min(uncounted);
-        let rows_max = self.ttl.batch_size as usize;
-        let Expired { rows, is_complete, reached } =
-            if cases::tracks_reviews(store.catalog().table(self.table)) {
-                expire_reviews(store, self.table, cutoff, now_us)
-            } else {
-                store.expire(self.table, cutoff, rows_max)
-            };
-
-        if is_complete && owed.is_some_and(|owed| owed <= cutoff) {
-            store.settle_cutoff(self.table);
+        let cutoff = self.ttl.cutoff(now_us).min(self.limit_us).min(uncounted);
+        if cases::tracks_reviews(store.catalog().table(self.table)) {
+            return Some(vec![expire_reviews(store, self.table, cutoff, now_us)]);
         }
 
-        self.reached_us = reached.saturating_mul(self.ttl.unit_us);
-        self.is_failing = false;
-        self.expired.rows += rows;
-        self.expired.last_rows = rows;
-        self.expired.last_us = now_us;
-
-        // With the default settings, a table that receives more than 1,000 rows per second would grow
-        // forever. Run again at the next tick if the batch was full.
-        if !is_complete && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
-            self.due_us = now_us + 1;
+        // The stores are blocked for the sum of their batches.
+        let mut rows_max = self.ttl.batch_size as usize;
+        if self.has_default_pace() {
+            let reads_disk = stores.iter().any(|store| store.expiry_reads_disk(self.table));
+            let batches = if reads_disk { 1 } else { GLOBAL_BATCHES_MAX };
+            rows_max = rows_max.min((rows_max * batches).div_ceil(stores.len()));
         }
+
+        Some(expire(stores, self.table, self.labels.as_slice(), cutoff, rows_max))
     }
 }
 
@@ -306,7 +424,12 @@ fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, now_us: i64) -
     // The cutoff lets later runs skip the tombstones.
     let last = reviews.get(REVIEWS_MAX - 1).map(|row| decision_tables::ttl_base(row.as_ref()));
     store.expire(table, last.unwrap_or(cutoff), REVIEWS_MAX);
-    Expired { rows: reviews.len() as u64, is_complete: last.is_none(), reached: last.unwrap_or(cutoff) }
+    Expired {
+        rows: reviews.len() as u64,
+        touched: reviews.len(),
+        is_complete: last.is_none(),
+        reached: last.unwrap_or(cutoff),
+    }
 }
 
 #[cfg(test)]
@@ -393,6 +516,7 @@ mod tests {
         }
 
         fn run(&mut self) {
+            Expiry::run_global(&mut [&mut self.expiry], &mut [&mut self.store], self.now_us);
             self.expiry.run(&mut self.store, self.now_us, &RETENTION);
         }
     }

@@ -27,10 +27,10 @@ use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::PartitionSet;
 use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
 use tollgate_schema::ring::Ring;
-use tollgate_storage::{Savepoint, tier::DiskError};
+use tollgate_storage::Savepoint;
 
-/// A callback that runs on each of a set of partitions, between transactions.
-pub type Visitor = Box<dyn FnMut(&mut Partition) + Send>;
+/// A callback that runs on a set of partitions, between transactions.
+pub type Visitor = Box<dyn FnMut(&mut [&mut Partition]) + Send>;
 
 /// The content of a queue entry: a sequence of calls, or a visitor.
 #[derive(Default)]
@@ -211,12 +211,12 @@ impl Job {
         let started = stopwatch.map(|stopwatch| (stopwatch, stopwatch()));
 
         if let [Assignment { work: Work { visitor: Some(visitor), .. }, .. }] = &mut assignments[..] {
-            for id in self.held.iter() {
-                if let Err(error) = DiskError::catch(|| visitor(self.partition(id))) {
-                    tracing::error!(partition = id, "a background read failed: {error}");
-                }
-                self.partition(id).store_mut().release_pins();
+            let mut partitions = Vec::from_iter(self.partitions.iter_mut().filter_map(Option::as_deref_mut));
+            visitor(&mut partitions);
+            for partition in partitions {
+                partition.store_mut().release_pins();
             }
+
             self.progress.push((0, None));
         } else {
             self.run_calls(&assignments, now_us);

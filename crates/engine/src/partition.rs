@@ -262,6 +262,37 @@ impl Partition {
             self.expiry.trim_streams(&mut self.store, retention);
         }
 
+        self.record_expiry(savepoint, now_us);
+    }
+
+    /// Deletes a bounded number of expired rows of [global tables](crate::expiry), in one transaction on all
+    /// partitions.
+    pub fn expire_global(partitions: &mut [&mut Partition], now_us: i64) {
+        if !partitions.iter().all(|partition| partition.is_serving) {
+            return;
+        }
+
+        let mut savepoints = Vec::new();
+        let mut states = Vec::new();
+        let mut stores = Vec::new();
+        for partition in partitions.iter_mut() {
+            partition.sync_catalog();
+            savepoints.push(partition.store.mark());
+            states.push(&mut partition.expiry);
+            stores.push(&mut partition.store);
+        }
+
+        Expiry::run_global(&mut states, &mut stores, now_us);
+        for (partition, savepoint) in partitions.iter_mut().zip(savepoints) {
+            partition.record_expiry(savepoint, now_us);
+        }
+    }
+
+    pub(crate) fn global_expiry_due_us(&self) -> i64 {
+        self.expiry.global_due_us()
+    }
+
+    fn record_expiry(&mut self, savepoint: Savepoint, now_us: i64) {
         // An idle partition must not write a block on every tick.
         if self.store.mark() != savepoint {
             self.next_timestamp_us(now_us);

@@ -428,7 +428,6 @@ impl Task for SchemaChange {
             return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
         }
 
-        backfill::align_expiry(stores, &self.after)?;
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
                 Some(prepared) => {
@@ -439,7 +438,7 @@ impl Task for SchemaChange {
             changed
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
 
-            retention::schedule_rebase(store, &self.before, &self.after.policies())?;
+            retention::schedule_rebase(store, &self.before, &self.policies_before, &self.after.policies())?;
             orphans::record_schema_change(store, &self.before, self.now_us)?;
             orphans::record_policy_change(store, &self.policies_before, &self.after.policies(), self.now_us)?;
             if let Some(declared) = &self.declared {

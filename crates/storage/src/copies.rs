@@ -16,7 +16,6 @@ use std::ops::{Bound, Deref, RangeInclusive};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
-    derived::CUTOFFS,
     record,
     ring::Ring,
     row::{RowBuf, RowRef, Slot, split_tail_value},
@@ -39,6 +38,8 @@ pub(crate) struct CopyChange {
     source: TableId,
     old: Option<RowBuf>,
     new: Option<RowBuf>,
+    /// Whether the write is part of an update that preserves the order of rows with equal timestamps.
+    pub(crate) keeps_order: bool,
 }
 
 /// The relation of a copy to its source.
@@ -142,7 +143,7 @@ impl CopyShape {
             match (relevant.last().copied(), &change.old, &change.new) {
                 (_, Some(old), Some(new)) if is_same(old, new) => {}
                 // An update of a history table deletes its rows, and then inserts them in the opposite order.
-                (Some(CopyChange { old: Some(old), new: None, .. }), None, Some(new))
+                (Some(CopyChange { old: Some(old), new: None, keeps_order: true, .. }), None, Some(new))
                     if is_same(old, new) =>
                 {
                     relevant.pop();
@@ -196,7 +197,13 @@ impl Store {
         if !self.shapes[usize::from(source)].copies.is_empty() && self.placement().is_some() {
             let old = old.map(|row| row.to_buf());
             let new = new.map(|row| row.to_buf());
-            self.copy_changes.push(CopyChange { undo_end: self.undo.end(), source, old, new });
+            self.copy_changes.push(CopyChange {
+                undo_end: self.undo.end(),
+                source,
+                old,
+                new,
+                keeps_order: false,
+            });
         }
     }
 
@@ -219,50 +226,6 @@ impl Store {
     /// Returns the position of the source's index that [`backfill_copy`] reads.
     pub fn backfill_index(&self, copy: TableId) -> usize {
         self.copy_shape(copy).0.index
-    }
-
-    /// Returns a cutoff that covers all rows that this partition has expired from `table`. See [`CUTOFFS`].
-    pub fn recorded_cutoff(&self, table: TableId) -> Option<i64> {
-        self.stored_cutoff(table, 1).max(self.owed_cutoff(table))
-    }
-
-    /// Returns the cutoff that `table` must still reach, whatever its TTL. See [`CUTOFFS`].
-    pub fn owed_cutoff(&self, table: TableId) -> Option<i64> {
-        self.stored_cutoff(table, 2)
-    }
-
-    /// Sets the owed cutoff of `table`, and forgets the recorded one.
-    pub fn owe_cutoff(&mut self, table: TableId, owed: Option<i64>) {
-        self.store_cutoffs(table, None, owed);
-    }
-
-    /// Records that `table` has reached its owed cutoff, which must not apply to rows that are written later.
-    pub fn settle_cutoff(&mut self, table: TableId) {
-        let recorded = self.recorded_cutoff(table).filter(|cutoff| Some(*cutoff) > self.owed_cutoff(table));
-        self.store_cutoffs(table, recorded, None);
-    }
-
-    fn store_cutoffs(&mut self, table: TableId, recorded: Option<i64>, owed: Option<i64>) {
-        let Some(cutoffs) = self.catalog.find(CUTOFFS) else { return };
-        let [recorded, owed] = [recorded, owed].map(|cutoff| cutoff.map_or(Value::Null, Value::BigInt));
-        let row = [Value::Integer(table.into()), recorded, owed];
-        dynamic::upsert(self, cutoffs, &row, &[], 0).expect("expiry may write during a shortage");
-    }
-
-    fn stored_cutoff(&self, table: TableId, column: usize) -> Option<i64> {
-        let cutoffs = self.catalog.find(CUTOFFS)?;
-        let row = self.row(cutoffs, self.find_int(cutoffs, table.into())?);
-        record::column_value(self.catalog.table(cutoffs), row, column).as_integer()
-    }
-
-    /// Records that rows before `cutoff` have expired, if `table` is derived or has copies.
-    pub(crate) fn record_cutoff(&mut self, table: TableId, cutoff: i64) {
-        let has_copies = !self.shapes[usize::from(table)].copies.is_empty();
-        if (has_copies || self.catalog.table(table).derived_from().is_some())
-            && self.recorded_cutoff(table) < Some(cutoff)
-        {
-            self.store_cutoffs(table, Some(cutoff), self.owed_cutoff(table));
-        }
     }
 
     fn copy_shape(&self, copy: TableId) -> (&CopyShape, &Ring) {
@@ -359,7 +322,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
 }
 
 /// Applies one change. Each row comes with the position of its store. The old row may be absent from the
-/// copy, because it has expired or has not been backfilled.
+/// copy, because it has not been backfilled.
 fn apply_change(
     stores: &mut [&mut Store],
     copy: TableId,

@@ -238,11 +238,17 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
     let has_updates = changes.iter().any(|change| change.new.is_some());
     match def.kind {
         TableKind::Table(TableOrganization::History { key, time }) if has_updates => {
-            let changes =
+            let (changes, keeps_order) =
                 reverse_ordered_changes(store, table, &shape::key_columns(def, &[key, time]), changes);
             let changes = changes.iter().map(Cow::as_ref);
             // Delete from last to first and insert from first to last, which restores the order.
-            rewrite(store, table, changes.clone(), changes.rev())
+            let queued = store.copy_changes.len();
+            rewrite(store, table, changes.clone(), changes.rev())?;
+
+            for change in &mut store.copy_changes[queued..] {
+                change.keeps_order = keeps_order;
+            }
+            Ok(())
         }
         _ => rewrite(store, table, changes.iter(), changes.iter()),
     }
@@ -271,7 +277,8 @@ fn rewrite<'c>(
 const LATER_BYTES_MAX: usize = 16 << 10;
 const ALL_LATER_BYTES_MAX: usize = 16 << 20;
 
-/// Orders the changes to a history table from the last row to the first.
+/// Orders the changes to a history table from the last row to the first. Also returns whether all rows
+/// keep their position.
 ///
 /// A reinserted row goes after all rows with the same key and timestamp. To preserve the order, the result
 /// includes a no-op change for each such row that follows a changed row.
@@ -280,13 +287,14 @@ fn reverse_ordered_changes<'c>(
     history: TableId,
     key_and_time: &[KeyColumn],
     changes: &'c [RowChange],
-) -> Vec<Cow<'c, RowChange>> {
+) -> (Vec<Cow<'c, RowChange>>, bool) {
     let mut changes: Vec<_> =
         changes.iter().map(|change| (key::of_row(change.old.as_ref(), key_and_time), change)).collect();
     changes.sort_by(|(left, _), (right, _)| right.cmp(left));
 
     let mut ordered = Vec::with_capacity(changes.len());
     let mut bytes_left = ALL_LATER_BYTES_MAX;
+    let mut keeps_order = true;
     for group in changes.chunk_by(|(left, _), (right, _)| left == right) {
         // History rows have no IDs, so changes are matched by image. Equal rows take one change each.
         let mut pending: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
@@ -321,9 +329,10 @@ fn reverse_ordered_changes<'c>(
 
         // The scan stopped at a limit before it reached these rows, so they lose their position.
         ordered.extend(pending.into_values().flatten().map(Cow::Borrowed));
+        keeps_order &= unmatched == 0;
     }
 
-    ordered
+    (ordered, keeps_order)
 }
 
 /// Returns the columns by which rows can be looked up without a scan: the primary key, or the clustering key

@@ -5,7 +5,7 @@
 //! without reading them. Rows that are written later are unaffected, however old they are.
 
 use crate::{
-    RowCow, Store, WriteError, dynamic,
+    RowCow, Store, WriteError, deliver_copies, dynamic,
     effect::Effect,
     key::{self, KeyColumn},
     shape::key_column,
@@ -20,14 +20,16 @@ use tollgate_schema::{
     row::{RowBuf, RowRef, Slot},
 };
 
-/// The result of [`Store::expire`].
+/// The result of [`expire`] in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expired {
     /// The number of deleted rows. Those on disk are estimated.
     pub rows: u64,
+    /// The number of rows that were removed one by one.
+    pub touched: usize,
     /// Whether all rows before the cutoff are gone.
     pub is_complete: bool,
-    /// The cutoff that was applied, which is earlier than the requested one if there is a backlog.
+    /// The time before which no rows remain. It is earlier than the requested cutoff if there is a backlog.
     pub reached: i64,
 }
 
@@ -66,52 +68,103 @@ pub(crate) fn has_stored_view(catalog: &Catalog, table: TableId) -> bool {
     })
 }
 
-impl Store {
-    /// Deletes the rows whose TTL column is below `cutoff` and not NULL. Uses an earlier cutoff if it would
-    /// otherwise have to touch more than `rows_max` rows. Entity copies are unaffected.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the table has no TTL.
-    pub fn expire(&mut self, table: TableId, cutoff: i64, rows_max: usize) -> Expired {
-        let column = self.ttl_column(table).expect("the table has a TTL");
-        let has_views = !self.table(table).views.is_empty();
-        if has_views && self.disk(table).is_some_and(|disk| !disk.is_indexed_by(&[column])) {
-            return Expired { rows: 0, is_complete: false, reached: i64::MIN };
-        }
+/// Deletes the rows whose TTL column is below `cutoff` and not NULL, from a table, its entity copies and its
+/// `companions`, which have no views. All use the same cutoff in all `stores`. It is earlier than requested
+/// if a store would otherwise have to touch more than `rows_max` of the table's rows.
+///
+/// # Panics
+///
+/// Panics if a table has no TTL, or `stores` lacks a partition that holds the copy of a deleted row.
+pub fn expire(
+    stores: &mut [&mut Store],
+    table: TableId,
+    companions: &[TableId],
+    cutoff: i64,
+    rows_max: usize,
+) -> Vec<Expired> {
+    let column = stores[0].ttl_column(table).expect("the table has a TTL");
+    let time = |row: &RowBuf| time_of(row.as_ref(), Some(column));
+    let has_views = !stores[0].table(table).views.is_empty();
+    let mut results =
+        vec![Expired { rows: 0, touched: 0, is_complete: false, reached: i64::MIN }; stores.len()];
+    let is_indexed =
+        stores.iter().filter_map(|store| store.disk(table)).all(|disk| disk.is_indexed_by(&[column]));
+    if has_views && !is_indexed {
+        return results;
+    }
 
-        let mut due = self.due_rows(table, cutoff, rows_max.saturating_add(1), has_views);
-        let excess = if due.len() > rows_max { due.pop() } else { None };
-        let time = |row: &RowBuf| time_of(row.as_ref(), Some(column));
-        let cutoff = excess.as_ref().map_or(cutoff, time);
-        let covered = due.partition_point(|row| time(row) < cutoff);
+    let copies = stores[0].shapes[usize::from(table)].copies.to_vec();
+    let others = [&copies[..], companions].concat();
+    let mut reached = cutoff;
+    let mut batches = Vec::new();
+    for store in stores.iter() {
+        let due = store.due_rows(
+            table,
+            cutoff.min(reached.saturating_add(1)),
+            rows_max.saturating_add(1),
+            has_views,
+        );
+        reached = due.get(rows_max).map_or(reached, time);
+        batches.push((store.mark(), store.estimated_count(table), due));
 
-        let rows_before = self.estimated_count(table);
-        let copy_changes = self.copy_changes.len();
-        let edits = self.edits.len();
-        let start = self.mark();
-        let mut is_complete = excess.is_none();
-
-        // A cutoff cannot split rows with equal times, or skip a row whose removal overflows a view's sum.
-        // Ordinary deletes make progress in both cases.
-        if self.log_cutoff(table, cutoff, &mut due[..covered]).is_err() || covered == 0 {
-            for row in &due {
-                is_complete &= self.delete_expired(table, row.as_ref()).is_ok();
+        // One partition can hold the copies of all others, and in memory even if their sources are on disk.
+        for &other in &others {
+            let mut rows = store.memory_rows_before(other, reached).into_iter().flatten();
+            if let Some(excess) = rows.nth(rows_max.saturating_mul(stores.len())) {
+                reached = time_of(excess, store.ttl_column(other)) + 1;
             }
         }
+    }
 
-        if self.mark() != start {
-            self.record_cutoff(table, cutoff + i64::from(excess.is_some()));
+    let mut is_applied = true;
+    for ((store, (_, _, due)), result) in stores.iter_mut().zip(&mut batches).zip(&mut results) {
+        result.touched = due.partition_point(|row| time(row) < reached);
+        is_applied &= store.log_cutoff(table, reached, &mut due[..result.touched]).is_ok();
+
+        for &other in &others {
+            let mut rows = store.due_rows(other, reached, usize::MAX, false);
+            store.log_cutoff(other, reached, &mut rows).expect("the table has no views");
+        }
+    }
+
+    // A cutoff cannot split rows with equal times, or skip a row whose removal overflows a view's sum.
+    // Ordinary deletes make progress in both cases, and reach the copies like any other write.
+    for ((store, (start, rows_before, due)), result) in stores.iter_mut().zip(batches).zip(&mut results) {
+        if !is_applied {
+            store.rollback_to(start);
         }
 
-        self.copy_changes.truncate(copy_changes);
-        self.edits.truncate(edits);
-        let rows = rows_before.saturating_sub(self.estimated_count(table));
-        Expired {
-            rows: if has_views { rows.min(due.len() as u64) } else { rows },
-            is_complete,
-            reached: cutoff,
+        if !is_applied || (result.touched == 0 && due.first().is_some_and(|row| time(row) == reached)) {
+            let edits = store.edits.len();
+            result.touched = due.len().min(rows_max);
+            for row in &due[..result.touched] {
+                if store.delete_expired(table, row.as_ref()).is_err() {
+                    reached = reached.min(time(row));
+                }
+            }
+            store.edits.truncate(edits);
         }
+
+        let rows = rows_before.saturating_sub(store.estimated_count(table));
+        result.rows = if has_views { rows.min(result.touched as u64) } else { rows };
+    }
+
+    if !copies.is_empty() {
+        deliver_copies(stores).expect("the stores hold all copies");
+    }
+
+    results.into_iter().map(|result| Expired { is_complete: reached == cutoff, reached, ..result }).collect()
+}
+
+impl Store {
+    /// Runs [`expire`] on a table that has no entity copies in other partitions.
+    pub fn expire(&mut self, table: TableId, cutoff: i64, rows_max: usize) -> Expired {
+        expire(&mut [self], table, &[], cutoff, rows_max)[0]
+    }
+
+    /// Returns whether expiry must read a table's rows from disk, to subtract them from a view.
+    pub fn expiry_reads_disk(&self, table: TableId) -> bool {
+        self.disk(table).is_some() && !self.table(table).views.is_empty()
     }
 
     /// Returns up to `rows_max` of the rows that `cutoff` would delete, oldest first. A tiered table should
@@ -158,10 +211,17 @@ impl Store {
     }
 
     /// Applies and logs a cutoff, unless it would change nothing. `due` has the rows to remove individually.
+    /// On error, the caller must roll back.
     fn log_cutoff(&mut self, table: TableId, cutoff: i64, due: &mut [RowBuf]) -> Result<(), WriteError> {
         let start = self.mark();
         let effect_bytes = self.effects.len();
-        self.apply_cutoff(table, cutoff, due).inspect_err(|_| self.rollback_to(start))?;
+        let copy_changes = self.copy_changes.len();
+        let edits = self.edits.len();
+        self.apply_cutoff(table, cutoff, due)?;
+
+        // The copies get a cutoff of their own.
+        self.copy_changes.truncate(copy_changes);
+        self.edits.truncate(edits);
 
         if self.mark() != start {
             self.effects.truncate(effect_bytes);

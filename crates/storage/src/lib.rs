@@ -74,7 +74,7 @@ pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
 pub use copies::{DeliveryError, backfill_copy, deliver_copies, position_of};
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
-pub use expiry::Expired;
+pub use expiry::{Expired, expire};
 pub use guard::{Scope, TokenColumns};
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};

@@ -29,7 +29,7 @@ use tollgate_registry::stored_models;
 use tollgate_rules::{CompiledCatalog, tiering};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
-    derived::{BACKFILLS, CUTOFFS, PENDING_DEPLOYMENTS},
+    derived::{BACKFILLS, PENDING_DEPLOYMENTS},
     record::{column_value, decode_row},
     ring::Ring,
     row::RowRef,
@@ -200,17 +200,6 @@ impl Mover<'_> {
                 Ok(())
             }
             "TOLLGATE_SESSIONS" => self.sessions(id),
-            // Only the latest cutoff of all partitions matters.
-            CUTOFFS => self.each_row(name, |mover, _, _, row| {
-                let target = column_value(table, row, 0);
-                let expired = target.as_integer().unwrap_or_default() as TableId;
-                let latest = mover.sources.iter().filter_map(|store| store.recorded_cutoff(expired)).max();
-                let owed = mover.sources.iter().filter_map(|store| store.owed_cutoff(expired)).max();
-                let [latest, owed] = [latest, owed].map(|cutoff| cutoff.map_or(Value::Null, Value::BigInt));
-
-                let values = [target, latest, owed];
-                (0..all).try_for_each(|partition| mover.upsert(partition, id, &values))
-            }),
             // A backfill is idempotent, so it can start over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {
                 let values = [column_value(table, row, 0), Value::Varbinary(Vec::new()), Value::BigInt(0)];

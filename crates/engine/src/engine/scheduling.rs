@@ -16,6 +16,7 @@ use crate::{
 use std::{mem::take, sync::Arc};
 use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::PartitionSet;
+use tollgate_storage::tier::DiskError;
 
 /// The weight up to which a job takes the calls of further partitions, to share its fixed costs.
 const JOB_WEIGHT_MIN: usize = 32;
@@ -40,8 +41,22 @@ pub struct Visit {
 }
 
 impl Visit {
-    /// Creates an ordered visit.
-    pub fn new(partitions: PartitionSet, visitor: impl FnMut(&mut Partition) + Send + 'static) -> Visit {
+    /// Creates an ordered visit that runs on each partition in turn.
+    pub fn new(partitions: PartitionSet, mut visitor: impl FnMut(&mut Partition) + Send + 'static) -> Visit {
+        Visit::together(partitions, move |locked| {
+            for partition in locked {
+                if let Err(error) = DiskError::catch(|| visitor(partition)) {
+                    tracing::error!(partition = partition.id, "a background read failed: {error}");
+                }
+            }
+        })
+    }
+
+    /// Creates an ordered visit that receives all its partitions at once. It must catch disk errors.
+    pub fn together(
+        partitions: PartitionSet,
+        visitor: impl FnMut(&mut [&mut Partition]) + Send + 'static,
+    ) -> Visit {
         Visit { partitions, visitor: Box::new(visitor), is_ordered: true, needs_executor: true, weight: 1 }
     }
 
@@ -315,6 +330,9 @@ impl Engine {
             }
             if partition.store().is_tiered() {
                 self.tiered.insert(id);
+            }
+            if id == 0 && !job.has_calls() {
+                self.global_expiry_due_us = partition.global_expiry_due_us();
             }
 
             let slot = &mut self.slots[usize::from(id)];

@@ -94,6 +94,12 @@ impl Engine {
 
     /// See [`Partition::expire`].
     pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
+        if by_age && self.is_global_expiry_due(now_us) {
+            let expire =
+                Visit::together(self.all_partitions(), move |all| Partition::expire_global(all, now_us));
+            self.visit(Visit { is_ordered: false, ..expire });
+        }
+
         for id in self.all_partitions().iter() {
             let retention = retention.clone();
             let expire = Visit::once(id, move |partition| partition.expire(now_us, by_age, &retention));

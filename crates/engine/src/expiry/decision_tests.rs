@@ -1,4 +1,4 @@
-//! Tests that decisions on disk expire by the current TTL of their own event table.
+//! Tests that copies, reviews, decisions and IDs follow the expiry of their event table.
 
 use super::{Expiry, Retention};
 use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
@@ -45,26 +45,33 @@ fn database(disk: &mut MemoryDisk) -> Database {
     database
 }
 
+fn alter(database: &mut Database, ddl: &str) {
+    database.change(SchemaChange::by_ddl(database.registry(), ddl, database.now_us).unwrap().0);
+}
+
 fn set_ttl(database: &mut Database, table: &str, days: i64) {
-    let ddl = format!("ALTER TABLE {table} ALTER USING TTL {days} DAYS ON COLUMN at");
-    database.change(SchemaChange::by_ddl(database.registry(), &ddl, database.now_us).unwrap().0);
+    alter(database, &format!("ALTER TABLE {table} ALTER USING TTL {days} DAYS ON COLUMN at"));
 }
 
 /// Runs expiry for a few ticks on a later day, and returns the number of bytes that it logs.
 fn expire(database: &mut Database, day: i64) -> usize {
-    let now_us = database.now_us + day * MICROS_PER_DAY;
-    let mut bytes = 0;
+    run_ticks(database, day, 5)
+}
 
-    for store in database.stores_mut() {
-        let mut expiry = Expiry::new(store.catalog());
-        let before = store.effect_bytes();
-        for tick in 0..5 {
-            expiry.run(store, now_us + tick, &RETENTION);
+fn run_ticks(database: &mut Database, day: i64, ticks: i64) -> usize {
+    let start_us = database.now_us + day * MICROS_PER_DAY;
+    let mut stores = Vec::from_iter(database.stores_mut());
+    let mut states = Vec::from_iter(stores.iter().map(|store| Expiry::new(store.catalog())));
+    let before: usize = stores.iter().map(|store| store.effect_bytes()).sum();
+
+    for now_us in start_us..start_us + ticks {
+        Expiry::run_global(&mut Vec::from_iter(&mut states), &mut stores, now_us);
+        for (state, store) in states.iter_mut().zip(&mut stores) {
+            state.run(store, now_us, &RETENTION);
         }
-        bytes += store.effect_bytes() - before;
     }
 
-    bytes
+    stores.iter().map(|store| store.effect_bytes()).sum::<usize>() - before
 }
 
 #[test]
@@ -97,7 +104,37 @@ fn reviews_and_cases_last_until_a_longer_ttl_ends() {
 }
 
 #[test]
-fn decisions_wait_for_the_backlog_and_the_owed_cutoff_of_their_events() {
+fn decisions_wait_for_their_reviews() {
+    let mut database = database(&mut MemoryDisk::default());
+    run_ticks(&mut database, 31, 1);
+
+    // The decision of the last expired review is exactly at the cutoff.
+    let tables = ["REFUNDS", "TOLLGATE_REVIEWS", "TOLLGATE_DECISIONS_OF_REFUNDS"];
+    assert_eq!(tables.map(|table| database.table(table).rows.len()), [0, 150, 151]);
+}
+
+#[test]
+fn decisions_with_outdated_base_times_last_as_long_as_any_event() {
+    let add_column = "ALTER TABLE pays ADD COLUMN seen TIMESTAMP DEFAULT NOW";
+    let move_ttl = "ALTER TABLE pays ALTER USING TTL 30 DAYS ON COLUMN seen";
+
+    for changes in [[add_column, move_ttl, "DROP PACK pays"], ["DROP PACK pays", add_column, move_ttl]] {
+        let mut database = database(&mut MemoryDisk::default());
+        database.now_us += 20 * MICROS_PER_DAY;
+        for ddl in changes {
+            alter(&mut database, ddl);
+        }
+
+        for (day, rows) in [(29, EVENTS), (31, 0)] {
+            expire(&mut database, day);
+            let tables = ["PAYS", "TOLLGATE_DECISIONS_OF_PAYS"];
+            assert_eq!(tables.map(|table| database.table(table).rows.len()), [rows; 2], "{changes:?}");
+        }
+    }
+}
+
+#[test]
+fn derived_rows_follow_their_events_through_a_backlog_and_a_longer_ttl() {
     let mut pack = pack("pays", "STOP");
     pack.files[0].1 = pack.files[0]
         .1
@@ -108,25 +145,26 @@ fn decisions_wait_for_the_backlog_and_the_owed_cutoff_of_their_events() {
 
     let mut database = Database::new(Registry::new());
     database.change(SchemaChange::by_pack(database.registry(), &pack, 0).unwrap().0);
-    for id in 0..1_250_i64 {
+    for id in 0..EVENTS as i64 {
         database.call("pays", (1, Value::Timestamp(database.next_us()), id)).unwrap();
     }
 
-    let counts =
-        |database: &Database| ["PAYS", "TOLLGATE_DECISIONS"].map(|table| database.table(table).rows.len());
+    let catalog = database.catalog();
+    let pays = catalog.find("PAYS").unwrap();
+    let copy = catalog.table(catalog.copies_of(pays).next().unwrap()).name.as_str();
+    let ids = catalog.table(catalog.decision_ids_of(pays).unwrap()).name.as_str();
+    let counts = |database: &Database| {
+        ["PAYS", copy, "TOLLGATE_DECISIONS", ids].map(|table| database.table(table).rows.len())
+    };
     expire(&mut database, 31);
-    assert_eq!(counts(&database), [1_150, 1_150]);
+    assert_eq!(counts(&database), [150; 4]);
 
-    // The IDs have all expired, so the other tables must follow.
-    let ddl = "ALTER TABLE pays ALTER USING TTL 400 DAYS ON COLUMN at BATCH_SIZE 100";
-    database.change(SchemaChange::by_ddl(database.registry(), ddl, database.now_us).unwrap().0);
-    assert_eq!(counts(&database), [150, 1_150]);
-    for expected in [[50, 1_150], [0, 0]] {
-        expire(&mut database, 31);
-        assert_eq!(counts(&database), expected);
-    }
-
-    database.call("pays", (1, Value::Timestamp(database.next_us()), 0)).unwrap();
+    // An event that is older than the last cutoff is retained like any other.
+    set_ttl(&mut database, "pays", 400);
+    database.call("PAYS.insert", (1, Value::Timestamp(database.now_us - MICROS_PER_DAY), 0)).unwrap();
     expire(&mut database, 31);
-    assert_eq!(counts(&database), [1, 1], "the owed cutoff no longer applies");
+    assert_eq!(counts(&database), [151, 151, 150, 150]);
+
+    expire(&mut database, 401);
+    assert_eq!(counts(&database), [0; 4]);
 }

@@ -76,7 +76,11 @@ impl Partition {
                     self.store.release_to(end);
                     self.committed = end;
                 }
-                PartitionEvent::RollBack => self.step_down(),
+                PartitionEvent::RollBack => {
+                    self.step_down();
+                    // The rollback may have restored rows that expiry considers gone.
+                    self.expiry.sync_catalog(&self.catalog);
+                }
                 // A snapshot may be ahead of the log.
                 PartitionEvent::Apply(position, _) if position.index <= self.applied.index => {}
                 PartitionEvent::Apply(..) if self.has_failed => {}

@@ -10,14 +10,14 @@ use super::{
     mailbox::{Input, LogNotification, Mailbox},
 };
 use crossbeam::channel::Sender;
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::{Arc, Weak, atomic::Ordering::Relaxed};
 use tollgate_cluster::consensus::{LogEvent, PROGRESS_CHECK_MS, ReplicatedLog};
 use tollgate_config::limits;
 use tollgate_engine::{
     engine::{Engine, Visit},
     job::Job,
     limits::{BYTES_PER_WEIGHT, JOB_CALLS_MAX},
-    partition::FatalError,
+    partition::{FatalError, Partition},
     read_ahead::ParkedCall,
 };
 use tollgate_sys::clock;
@@ -75,6 +75,8 @@ pub(super) struct Scheduler {
     permits_to_release: usize,
     /// A token for each partition, which its maintenance visit holds until it has run.
     maintenance: Vec<Arc<()>>,
+    /// A token that the visit for the expiry of global tables holds until it has run.
+    global_expiry: Arc<()>,
     expiry: ExpiryThrottle,
     ticks: u64,
     /// Number of consecutive ticks without log growth or waiting work.
@@ -103,6 +105,7 @@ impl Scheduler {
             active_max,
             weight_since_wakeup: 0,
             permits_to_release: 0,
+            global_expiry: Arc::new(()),
             expiry: ExpiryThrottle::default(),
             ticks: 0,
             quiet_ticks: 0,
@@ -329,6 +332,24 @@ impl Scheduler {
         is_needed
     }
 
+    fn queue_global_expiry(&mut self, permit: Weak<()>) {
+        let is_queued = Arc::strong_count(&self.global_expiry) > 1;
+        let is_paused = self.stopping || permit.strong_count() == 0 || !clock::is_trusted();
+        if is_queued || is_paused || !self.engine.is_global_expiry_due(clock::wall_us()) {
+            return;
+        }
+
+        let mut token = Some(self.global_expiry.clone());
+        let visit = Visit::together(self.engine.all_partitions(), move |partitions| {
+            let _tokens = (token.take(), permit.upgrade());
+            let now_us = clock::wall_us();
+            if clock::is_trusted() {
+                Partition::expire_global(partitions, now_us);
+            }
+        });
+        self.engine.visit(Visit { is_ordered: false, weight: 0, ..visit });
+    }
+
     /// Advances the timers and queues the maintenance of each partition. Wake an executor afterward.
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
@@ -345,6 +366,7 @@ impl Scheduler {
 
         let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
         let permit = self.expiry.tick();
+        self.queue_global_expiry(permit.clone());
 
         // A busy partition skips ticks, but has room for one more visit that measures its memory.
         // During shutdown, new visits would keep the engine from becoming idle.

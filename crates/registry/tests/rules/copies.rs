@@ -12,6 +12,7 @@ use tollgate_rules::{
     },
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
+use tollgate_storage::{deliver_copies, dynamic, expire};
 
 /// Returns a pack whose response depends on the rows of a device, their labels and their order.
 pub(super) fn pack(primary_key: &str, reads_device: bool) -> PackDef {
@@ -284,46 +285,50 @@ fn keyed_table_is_read_from_a_copy_in_the_home_partition() {
 }
 
 #[test]
-fn longer_ttl_expires_all_copies_only_as_far_as_the_most_advanced() {
-    const DAY_US: i64 = 86_400_000_000;
+fn copies_match_throughout_a_backlog_so_ttl_changes_rebuild_nothing() {
+    // With 100 rows per timestamp, a batch cannot end at a cutoff.
+    for (ties, change) in [(1, "ALTER USING TTL 90 DAYS ON COLUMN at"), (100, "DROP TTL")] {
+        let Harness(mut database) = Harness::new(&pack("", true));
+        for id in 0..300_i64 {
+            let row = (id % 7, id, "a", id % 3, Value::Timestamp(id / ties), Value::Null);
+            database.call("PAYS.insert", row).unwrap();
+        }
 
-    let Harness(mut database) = Harness::new(&pack("", true));
-    let now_us = database.now_us;
-    for days in 0..50 {
-        let at = Value::Timestamp(now_us - days * DAY_US);
-        database.call("PAYS.insert", (days, days, "a", 1, at, Value::Null)).unwrap();
+        let pays = database.catalog().find("pays").unwrap();
+        let mut rows = 300;
+        while rows > 150 {
+            let results = expire(&mut Vec::from_iter(database.stores_mut()), pays, &[], 1_000, 5);
+            let expired: u64 = results.iter().map(|result| result.rows).sum();
+            assert!((1..=20).contains(&expired), "{results:?}");
+            assert_copies_match(&database);
+            rows -= expired;
+        }
+
+        alter(&mut database, &format!("ALTER TABLE pays {change}"));
+        assert!(!backfill(&mut database, 1));
+        assert_eq!(database.table("pays").rows.len() as u64, rows);
+        assert_copies_match(&database);
     }
-
-    let catalog = database.catalog();
-    let copy = catalog.copies_of(catalog.find("pays").unwrap()).next().unwrap();
-    for store in database.stores_mut() {
-        store.expire(copy, now_us - 40 * DAY_US, 100);
-    }
-
-    let before = derived_tables(&database);
-    alter(&mut database, "ALTER TABLE pays ALTER USING TTL 90 DAYS ON COLUMN at");
-    assert_eq!(derived_tables(&database), before);
-    assert_eq!(database.table("pays").rows.len(), 41);
-    assert_copies_match(&database);
 }
 
 #[test]
-fn dropping_a_ttl_during_a_backlog_refills_the_copies() {
+fn reinserted_row_becomes_the_newest_of_its_timestamp_in_copies() {
     let Harness(mut database) = Harness::new(&pack("", true));
-    for id in 0..1_100 {
-        database.call("PAYS.insert", (1, id, "a", 1, Value::Timestamp(id), Value::Null)).unwrap();
+    let at = Value::Timestamp(database.now_us);
+    for id in [1, 2, 4] {
+        database.call("pay", (1, id, "a", 1, at.clone())).unwrap();
     }
 
-    let catalog = database.catalog();
-    let copy = catalog.copies_of(catalog.find("pays").unwrap()).next().unwrap();
-    for store in database.stores_mut() {
-        store.expire(copy, 2_000, usize::MAX);
-    }
+    let pays = database.catalog().find("pays").unwrap();
+    let mut stores = Vec::from_iter(database.stores_mut());
+    let home = stores.iter_mut().find(|store| !store.is_empty(pays)).unwrap();
+    let oldest = home.history(pays, 1).find(|row| row.integer(8, 8) == 1).unwrap().to_buf();
+    dynamic::delete_row(home, pays, oldest.as_ref()).unwrap();
+    home.insert(pays, oldest.as_ref()).unwrap();
+    deliver_copies(&mut stores).unwrap();
 
-    alter(&mut database, "ALTER TABLE pays DROP TTL");
-    while backfill(&mut database, 100) {}
-    assert_eq!(database.table("pays").rows.len(), 100);
-    assert_copies_match(&database);
+    let answer = database.call("pay", (2, 8, "a", 1, at)).unwrap();
+    assert!(format!("{answer:?}").contains("5 0 7"), "{answer:?}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use tollgate_procedures::{abort::Abort, transaction::MultiTx};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     decision_tables::{DecisionRow, DecisionTable},
-    derived::{BACKFILLS, CUTOFFS},
+    derived::BACKFILLS,
     record::column_value,
     types::Type,
     value::Value,
@@ -24,9 +24,6 @@ use tollgate_storage::{Store, backfill_copy, dynamic, key};
 
 /// The number of rows up to which a transaction may read a whole table.
 pub const SMALL_TABLE_ROWS: u64 = 2_000;
-
-/// The maximum number of overdue rows that a change of a TTL expires itself, per table and partition.
-const OVERDUE_ROWS_MAX: usize = 1_000;
 
 /// The column of [`BACKFILLS`] that counts the processed rows.
 const ROWS_DONE: usize = 2;
@@ -86,80 +83,6 @@ fn ttl_of(catalog: &Catalog, table: TableId) -> Option<(&str, i64, i64)> {
     table.ttl.as_ref().map(|ttl| (table.columns[ttl.column].name.as_str(), ttl.unit_us, ttl.period_us))
 }
 
-/// Prepares the derived tables for the TTLs of the catalog `after`, so that none must be rebuilt.
-///
-/// Each table and partition expires at its own pace, so a longer TTL would retain different rows in a table
-/// and in those derived from it. This expires all of them as far as the most advanced one, but no further.
-/// A backlog is left to the regular expiry, as an [owed cutoff](Store::owed_cutoff).
-pub fn align_expiry(stores: &mut [&mut Store], after: &Catalog) -> Result<(), Abort> {
-    let before = stores[0].catalog().clone();
-    let Some(backfills) = before.find(BACKFILLS) else { return Ok(()) };
-
-    for (source, definition) in (0..).zip(&before.tables).filter(|(_, table)| !table.is_internal()) {
-        let Some((column, unit_us, period_us)) = ttl_of(&before, source) else { continue };
-        let next = ttl_of(after, source).filter(|new| (new.0, new.1) == (column, unit_us));
-        if next.is_some_and(|new| new.2 <= period_us) || after.table(source).is_dropped() {
-            continue;
-        }
-
-        let is_retained = |id: &TableId| !after.table(*id).is_dropped();
-        let copies = Vec::from_iter(before.copies_of(source).filter(is_retained));
-        let ids = before.decision_ids_of(source).filter(is_retained);
-
-        // Decisions never expire before their events, but their IDs can.
-        let latest = |table: TableId| stores.iter().filter_map(|store| store.recorded_cutoff(table)).max();
-        let of_ids = ids.and_then(latest).map(|cutoff_us| (cutoff_us - 1).div_euclid(unit_us) + 1);
-        let of_rows = copies.iter().copied().chain([source]).filter_map(latest).max();
-        let Some(cutoff) = of_rows.max(of_ids) else { continue };
-
-        let mut is_complete = true;
-        for store in stores.iter_mut() {
-            is_complete &= catch_up(store, source, cutoff, OVERDUE_ROWS_MAX);
-            for &copy in &copies {
-                // A copy has no views, so only its rows in memory take work.
-                catch_up(store, copy, cutoff, if next.is_some() { OVERDUE_ROWS_MAX } else { usize::MAX });
-            }
-        }
-
-        // Without its TTL column, the source cannot catch up. The derived tables regain its rows instead.
-        let must_refill = !is_complete && next.is_none();
-        let cutoff_us = cutoff.saturating_mul(unit_us);
-        let records = DecisionTable::ALL.map(|kind| before.decision_table_of(kind, &definition.name));
-
-        for store in stores.iter_mut() {
-            if must_refill {
-                store.owe_cutoff(source, None);
-                for target in copies.iter().copied().chain(ids) {
-                    set_cursor(store, backfills, target, Some(Vec::new()), 0)?;
-                }
-            }
-
-            for table in records.into_iter().flatten().chain(ids) {
-                // Only the regular expiry removes reviews from their cases.
-                let has_reviews = before.table(table).decision_table() == Some(DecisionTable::ReviewTimes);
-                let is_uncounted =
-                    retention::uncounted_cutoff(store, table).is_some_and(|limit| limit < cutoff_us);
-                if must_refill || retention::is_rebasing(store, table) {
-                    store.owe_cutoff(table, None);
-                } else if has_reviews || is_uncounted || store.owed_cutoff(source).is_some() {
-                    store.owe_cutoff(table, Some(cutoff_us));
-                } else {
-                    catch_up(store, table, cutoff_us, OVERDUE_ROWS_MAX);
-                }
-            }
-        }
-    }
-
-    Ok(())
-}
-
-/// Expires up to `rows_max` rows before `cutoff`, and owes the rest. Returns whether there is no rest.
-fn catch_up(store: &mut Store, table: TableId, cutoff: i64, rows_max: usize) -> bool {
-    let is_complete = store.expire(table, cutoff, rows_max).is_complete;
-    store.owe_cutoff(table, (!is_complete).then_some(cutoff));
-    is_complete
-}
-
 /// Schedules the backfills of the tables that a schema change has added to `before`, and cancels those of the
 /// tables that it has dropped. Tables of up to `inline_rows_max` rows are filled at once. `stores` must hold
 /// all partitions.
@@ -170,22 +93,14 @@ pub fn schedule(
     inline_rows_max: u64,
 ) -> Result<(), Abort> {
     let catalog = stores[0].catalog().clone();
-    let Some((backfills, cutoffs)) = catalog.find(BACKFILLS).zip(catalog.find(CUTOFFS)) else {
-        return Ok(());
-    };
+    let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(()) };
 
     for (target, table) in (0..).zip(&catalog.tables) {
-        // An owed cutoff does not apply to recomputed base times.
-        if stores.iter().any(|store| retention::is_rebasing(store, target)) {
-            remove(stores, cutoffs, target)?;
-        }
-
         let was_derived =
             before.tables.get(usize::from(target)).is_some_and(|old| old.derived_from().is_some());
         let Some(input) = input_of(&catalog, target) else {
             if was_derived {
                 remove(stores, backfills, target)?;
-                remove(stores, cutoffs, target)?;
             }
             continue;
         };
@@ -199,8 +114,6 @@ pub fn schedule(
         if is_complete || stores.iter().all(|store| store.is_empty(input)) {
             continue;
         }
-
-        remove(stores, cutoffs, target)?;
 
         // Every partition gets a cursor, even an empty one, because readers check only one (invariant 35).
         for store in stores.iter_mut() {
@@ -275,8 +188,6 @@ fn advance(
 
     let store = &*stores[partition];
     let (rows, next) = match catalog.table(target).copy_source() {
-        // The copy would retain the rows that its source has yet to expire.
-        Some(source) if store.owed_cutoff(source).is_some() => return Ok(false),
         Some(source) if needs_scan(store, source, store.backfill_index(target)) => return Ok(false),
         Some(_) => backfill_copy(stores, target, partition as u16, &from, rows_max)?,
         None => {

@@ -65,27 +65,32 @@ fn row_base_us(event: &EventTable, ttl: &Ttl, decision: &StoredDecision<'_>) -> 
 
 /// Starts to recompute the base times of the event tables whose TTL a schema change has moved to another
 /// column. A change of the period needs no work.
-pub fn schedule_rebase(store: &mut Store, before: &Catalog, policies: &Policies) -> Result<(), Abort> {
+///
+/// Only a policy can interpret the stored events. If the table has none, the work waits for one.
+pub fn schedule_rebase(
+    store: &mut Store,
+    before: &Catalog,
+    policies_before: &Policies,
+    policies: &Policies,
+) -> Result<(), Abort> {
     let catalog = store.catalog().clone();
     let tables = SystemTables::new(&catalog);
     let mut tx = tables.tx(store, 0);
 
-    for table in tables.decisions() {
-        let decisions = i32::from(*table);
-        let Some(Policy { event, .. }) = writers(policies, decisions).next() else {
-            // Only a policy can interpret the stored events.
+    for old in before.tables.iter().filter(|table| !table.is_internal()) {
+        let Some(table) = catalog.decision_table_of(DecisionTable::Decisions, &old.name) else { continue };
+        let decisions = i32::from(table);
+        let Some(new) = catalog.find(&old.name) else {
             tx.tollgate_rebases().delete(decisions)?;
             continue;
         };
 
-        let origin = |table: &TableDef| match &table.ttl {
-            Some(ttl) => (Some(table.columns[ttl.column].name.to_ascii_lowercase()), ttl.unit_us),
-            None => (event.names.get(event.time).cloned(), 1),
+        let writer = writers(policies_before, decisions).chain(writers(policies, decisions)).next();
+        let origin = |events: &TableDef| match &events.ttl {
+            Some(ttl) => (Some(events.columns[ttl.column].name.to_ascii_lowercase()), ttl.unit_us),
+            None => (writer.and_then(|policy| policy.event.names.get(policy.event.time).cloned()), 1),
         };
-        if let Some(old) = before.find(&event.table_name)
-            && origin(before.table(old)) != origin(catalog.table(event.table))
-            && !tx.store().is_empty(*table)
-        {
+        if origin(old) != origin(catalog.table(new)) && !tx.store().is_empty(table) {
             tx.tollgate_rebases().upsert(TollgateRebases { decisions, from_us: None })?;
         }
     }
@@ -119,7 +124,7 @@ pub fn uncounted_cutoff(store: &Store, table: TableId) -> Option<i64> {
     Some(DecisionRow(oldest.row()).at().saturating_sub(age_max_us))
 }
 
-/// Returns whether a table must not expire, because some of its base times are out of date.
+/// Returns whether some of the base times in a table are out of date.
 pub fn is_rebasing(store: &Store, table: TableId) -> bool {
     let catalog = store.catalog();
     let Some(kind) = catalog.table(table).decision_table() else { return false };
@@ -132,9 +137,15 @@ pub fn is_rebasing(store: &Store, table: TableId) -> bool {
 
 /// Recomputes the base times of about `rows_max` decisions. Returns `false` if there was nothing to do.
 pub fn rebase_step(policies: &Policies, tx: &mut Tx<'_>, rows_max: usize) -> Result<bool, Abort> {
-    let pending = tx.read().tollgate_rebases().scan().map(|row| (row.decisions(), row.from_us())).min();
-    let Some((decisions, from_us)) = pending else { return Ok(false) };
-    let Some(first) = writers(policies, decisions).next() else { return Ok(false) };
+    let pending = tx.read().tollgate_rebases().scan().map(|row| (row.decisions(), row.from_us()));
+    let can_advance = |&(decisions, _): &(i32, Option<i64>)| {
+        writers(policies, decisions).next().is_some() || tx.store().is_empty(decisions as TableId)
+    };
+    let Some((decisions, from_us)) = pending.filter(can_advance).min() else { return Ok(false) };
+    let Some(first) = writers(policies, decisions).next() else {
+        tx.tollgate_rebases().delete(decisions)?;
+        return Ok(true);
+    };
 
     let mut from = Vec::new();
     key::push_integer(from_us.unwrap_or(i64::MIN), Type::Timestamp, &mut from);
