@@ -27,12 +27,12 @@ impl DiskRows {
             self.table.scan_rows(&range, Direction::Forward, |_, _| ()).count() as u64
         };
 
-        self.buckets().iter().map(count).sum::<u64>() - self.tombstones.unexpired().count() as u64
+        self.buckets().iter().map(count).sum::<u64>() - self.tombstones.unexpired_len()
     }
 
     /// Estimates the number of rows without reading any. The result is exact if no row has expired.
     pub(crate) fn estimated_count(&self) -> u64 {
-        self.table.metadata.histogram.rows_from(self.cutoff()).saturating_sub(self.tombstones.len())
+        self.table.metadata.histogram.rows_from(self.cutoff()).saturating_sub(self.tombstones.unexpired_len())
     }
 
     /// Returns the approximate size of the live row images.

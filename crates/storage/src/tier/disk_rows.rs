@@ -67,7 +67,7 @@ impl DiskRows {
 
     pub(super) fn freeze(&self) -> Box<DiskRows> {
         let mut frozen = DiskRows::new(self.table.clone());
-        frozen.tombstones = self.tombstones.clone();
+        frozen.tombstones = self.tombstones.freeze();
         frozen
     }
 

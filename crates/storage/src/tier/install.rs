@@ -77,7 +77,7 @@ impl Store {
                 }
             }
             if old.cutoff() > flushed.tombstones.cutoff {
-                disk.tombstones.cutoff = old.cutoff();
+                disk.tombstones.set_cutoff(old.cutoff());
             }
         }
 

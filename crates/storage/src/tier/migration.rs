@@ -133,6 +133,7 @@ impl Store {
         }
 
         let mut disk = current.freeze();
+        disk.tombstones = current.tombstones.clone();
         if rows_migration(Some(old), new) == RowsMigration::Keep {
             return disk.table.supports_ttl(new).then_some(disk);
         }

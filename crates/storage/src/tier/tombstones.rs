@@ -1,29 +1,54 @@
 //! The locators of deleted disk rows, in an ordered set that read snapshots share by copy-on-write.
 
 use super::time_of_key;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 const LEAF_ENTRIES_MAX: usize = 256;
 /// The estimated memory used by an entry, in addition to its locator.
-const ENTRY_BYTES: usize = 48;
+const ENTRY_BYTES: usize = 72;
 
 #[derive(Clone, Debug)]
 pub(super) struct Tombstones {
-    /// All rows with an earlier time are deleted too, without being listed.
+    /// All rows with an earlier time are deleted too, without being listed. See [`Tombstones::set_cutoff`].
     pub(super) cutoff: i64,
     /// Sorted leaves, none of which is empty.
     leaves: Vec<Arc<Vec<Arc<[u8]>>>>,
+    /// The number of entries per time. Read snapshots omit it, so that writes need not copy it.
+    times: Arc<BTreeMap<i64, u32>>,
+    /// The number of entries before the cutoff.
+    expired: u64,
     len: u64,
     bytes: usize,
 }
 
 impl Default for Tombstones {
     fn default() -> Self {
-        Tombstones { cutoff: i64::MIN, leaves: Vec::new(), len: 0, bytes: 0 }
+        Tombstones {
+            cutoff: i64::MIN,
+            leaves: Vec::new(),
+            times: Arc::default(),
+            expired: 0,
+            len: 0,
+            bytes: 0,
+        }
     }
 }
 
 impl Tombstones {
+    /// Returns a copy that must not be changed.
+    pub(super) fn freeze(&self) -> Tombstones {
+        Tombstones { times: Arc::default(), ..self.clone() }
+    }
+
+    /// Moves the cutoff forward, or back in a rollback.
+    pub(super) fn set_cutoff(&mut self, cutoff: i64) {
+        let crossed = self.times.range(cutoff.min(self.cutoff)..cutoff.max(self.cutoff));
+        let entries: u64 = crossed.map(|(_, count)| u64::from(*count)).sum();
+
+        self.expired = if cutoff > self.cutoff { self.expired + entries } else { self.expired - entries };
+        self.cutoff = cutoff;
+    }
+
     /// Returns whether a row is deleted or expired.
     pub(super) fn hides(&self, locator: &[u8]) -> bool {
         self.is_expired(locator) || self.contains(locator)
@@ -39,6 +64,10 @@ impl Tombstones {
     }
 
     #[inline]
+    pub(super) fn unexpired_len(&self) -> u64 {
+        self.len - self.expired
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -91,6 +120,8 @@ impl Tombstones {
             self.leaves.insert(leaf + 1, Arc::new(upper));
         }
 
+        *Arc::make_mut(&mut self.times).entry(time_of_key(locator)).or_default() += 1;
+        self.expired += u64::from(self.is_expired(locator));
         self.len += 1;
         self.bytes += ENTRY_BYTES + locator.len();
     }
@@ -106,6 +137,8 @@ impl Tombstones {
             self.leaves.remove(leaf);
         }
 
+        *Arc::make_mut(&mut self.times).entry(time_of_key(locator)).or_default() -= 1;
+        self.expired -= u64::from(self.is_expired(locator));
         self.len -= 1;
         self.bytes -= ENTRY_BYTES + locator.len();
     }

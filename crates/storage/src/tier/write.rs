@@ -103,7 +103,7 @@ impl Table {
 
     /// Hides exactly the disk rows whose time is before `cutoff`.
     pub(crate) fn set_cutoff(&mut self, cutoff: i64) {
-        self.disk_rows_mut().tombstones.cutoff = cutoff;
+        self.disk_rows_mut().tombstones.set_cutoff(cutoff);
     }
 
     fn disk_rows(&self) -> &DiskRows {

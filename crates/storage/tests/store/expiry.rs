@@ -197,6 +197,25 @@ fn expiry_neither_reads_nor_logs_rows() {
 }
 
 #[test]
+fn estimate_subtracts_a_deleted_and_expired_row_once() {
+    // The view makes expiry delete each row before it applies the cutoff.
+    let table = 2;
+    let mut store = new_store();
+    let mut flusher = Flusher::new(0);
+    for time_us in 0..100 {
+        insert(&mut store, table, time_us);
+    }
+    flusher.evict(&mut store);
+
+    let start = store.mark();
+    assert!(store.expire(table, 40, 100).is_complete);
+    assert_eq!(store.estimated_count(table), 60);
+
+    store.rollback_to(start);
+    assert_eq!(store.estimated_count(table), 100);
+}
+
+#[test]
 fn recent_windows_read_nothing_after_flushes() {
     let mut store = new_store();
     let mut flusher = Flusher::new(0);
