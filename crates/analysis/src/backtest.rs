@@ -539,8 +539,7 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra day,
-    /// because the replayed rules can have a daily cap that the original ones lacked.
+    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra day.
     fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
         const ROWS_MAX: usize = 1000;
 

@@ -555,6 +555,28 @@ fn omitted_value_uses_its_default_on_retry() {
 }
 
 #[test]
+fn new_daily_limit_counts_entries_that_have_expired() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let call = LedgerAddPoints {
+        holding: heat("w"),
+        points: 40,
+        lasts_us: Some(60_000_000),
+        reason: None,
+        author: None,
+        idempotency_key: None,
+    };
+    harness.0.call_system(&call).unwrap();
+
+    harness.0.now_us += 3_600_000_000;
+    harness.expire_entries();
+    harness.deploy(&wallet_with(&[("decays = true", "most_a_day = 40")]));
+    assert!(harness.0.call_system(&call).unwrap_err().to_string().contains("most_a_day"));
+
+    harness.0.now_us += 24 * 3_600_000_000;
+    harness.0.call_system(&call).unwrap();
+}
+
+#[test]
 fn revoked_points_do_not_count_toward_the_daily_limit() {
     let mut harness = Harness::new(&wallet_with(&[("decays = true", "most_a_day = 40")]));
     let give = |harness: &mut Harness| {

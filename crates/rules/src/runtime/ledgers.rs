@@ -25,7 +25,7 @@ use tollgate_procedures::{
     transaction::{MultiTx, Tx},
 };
 use tollgate_schema::{
-    catalog::TableId, ring::Ring, row::RowRef, suggest::did_you_mean, timestamp::MICROS_PER_DAY,
+    catalog::TableId, ring::Ring, row::RowRef, suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type,
 };
 use tollgate_storage::{
     Store, key,
@@ -124,8 +124,6 @@ pub(crate) struct NewEntry<'a> {
     pub(crate) holder: &'a str,
     pub(crate) points: i64,
     pub(crate) duration_us: i64,
-    /// Whether the entry counts toward a daily cap, even after it has expired.
-    pub(crate) is_capped_daily: bool,
     pub(crate) decision: Option<&'a DecisionId>,
     pub(crate) rule: Option<&'a str>,
     pub(crate) counterpart: Option<&'a str>,
@@ -136,8 +134,6 @@ pub(crate) struct NewEntry<'a> {
 impl NewEntry<'_> {
     pub(crate) fn write(self, tx: &mut Tx<'_>, ledger: &str) -> Result<(), Abort> {
         let at = tx.now_us();
-        let needed_us =
-            if self.is_capped_daily { self.duration_us.max(MICROS_PER_DAY) } else { self.duration_us };
         tx.tollgate_ledgers().insert(TollgateLedgers {
             id: &self.id,
             ledger,
@@ -155,20 +151,19 @@ impl NewEntry<'_> {
             ruling: None,
             ruled_by: None,
             revoked_at: None,
-            needed_until: at + needed_us,
         })?;
 
         copy_to_active(tx, &self.id)
     }
 }
 
-/// Makes a new or changed entry visible to rules, unless it can no longer affect a decision.
+/// Makes a new or changed entry visible to rules, unless it has expired.
 pub fn copy_to_active(tx: &mut Tx<'_>, id: &[u8]) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
     tx.tollgate_active_ledgers().delete(id)?;
 
     let Some(entry) = tx.read().tollgate_ledgers().get(id) else { return Ok(()) };
-    if entry.needed_until() > tx.now_us() {
+    if entry.until() > tx.now_us() {
         let row = RowRef::from(entry).to_buf();
         tx.store_mut().insert(table, row.as_ref())?;
     }
@@ -327,28 +322,50 @@ impl Ledger {
             LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
         };
 
-        let headroom_today = self.max_points_per_day.map_or(headroom, |daily_cap| {
-            let today =
-                expiring_after(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
-
-            // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
-            // do not, so the next offense is still penalized.
-            let counts_toward_cap = |entry: &TollgateLedgersRef<'_>| {
-                self.kind == LedgerKind::Reward || entry.revoked_at().is_none_or(|at_us| now_us < at_us)
-            };
-            daily_cap - today.filter(counts_toward_cap).map(|entry| entry.points()).sum::<i64>()
-        });
-
-        new.points = new.points.min(headroom).min(headroom_today);
+        new.points = if is_farmed { 0 } else { new.points.min(headroom) };
+        if let Some(cap) = self.max_points_per_day.filter(|_| new.points > 0) {
+            new.points = new.points.min(self.daily_headroom(store, new.holder, cap, now_us));
+        }
 
         // Rules derive an entry's ID from its cause, so an existing ID means that it was already applied.
-        if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
+        if new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
             return Ok(false);
         }
 
-        new.is_capped_daily = self.max_points_per_day.is_some();
         new.write(tx, &self.full_name)?;
         Ok(true)
+    }
+
+    /// Returns the part of `cap` that a holder has not received in the last 24 hours.
+    fn daily_headroom(&self, store: &Store, holder: &str, cap: i64, now_us: i64) -> i64 {
+        let since_us = now_us - MICROS_PER_DAY;
+        let unexpired = entries(store, self.active_table, &self.full_name, holder, now_us);
+
+        // Expired entries may be on disk, so they are read only if the others leave any headroom.
+        let expired = std::iter::once_with(|| {
+            let [from, to] = [since_us, now_us].map(|until_us| {
+                let mut bound = IndexKey::new(&self.full_name).text(clip(holder)).into_bytes();
+                key::push_integer(until_us, Type::Timestamp, &mut bound);
+                bound
+            });
+            store.index_range(self.table, BY_HOLDER, Bound::Excluded(&from), Bound::Included(&to))
+        });
+
+        let mut headroom = cap;
+        for entry in unexpired.chain(expired.flatten().map(TollgateLedgersRef::from)) {
+            // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
+            // do not, so the next offense is still penalized.
+            let is_revoked = entry.revoked_at().is_some_and(|at_us| at_us <= now_us);
+            if entry.at() > since_us && (self.kind == LedgerKind::Reward || !is_revoked) {
+                headroom -= entry.points();
+            }
+
+            if headroom <= 0 {
+                return 0;
+            }
+        }
+
+        headroom
     }
 
     /// Streams all entries of a holder, latest expiry first, without keeping those from disk in memory.
