@@ -149,6 +149,8 @@ pub(crate) struct Scan {
     pub(crate) access: Access,
     /// A lookup by constants that replaces a full scan if a read snapshot has rows on disk.
     pub(crate) disk_access: Option<Box<Access>>,
+    /// The lookups that can replace `access` while its index is being built, best first.
+    pub(crate) fallbacks: Vec<Access>,
     /// Bounds that follow from the conditions, and let the scan skip rows on disk.
     pub(crate) time_bounds: Vec<TimeBound>,
     /// Range conditions on integer and timestamp columns. They are tested first, directly on the stored row.

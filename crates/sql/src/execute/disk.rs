@@ -18,6 +18,13 @@ use std::{collections::BTreeSet, ops::Bound};
 use tollgate_schema::row::RowRef;
 use tollgate_storage::tier::{Direction, RowStream, TableReader};
 
+impl Access {
+    /// Returns `false` if the lookup needs an index that is still being built.
+    pub(super) fn is_built(&self, reader: TableReader<'_>) -> bool {
+        !matches!(self.path, Path::Index(index) if !reader.is_index_built(index))
+    }
+}
+
 impl Scan {
     /// Restricts a reader to the disk rows in the scan's time range.
     pub(crate) fn prune<'a>(&self, reader: TableReader<'a>, context: &mut Context<'_>) -> TableReader<'a> {
@@ -30,8 +37,8 @@ impl Scan {
         reader.prune(from..=to.max(from))
     }
 
-    /// Visits the rows with the prefix `key` in an index that is not built yet. Every row of the table is
-    /// charged, so that the statement's limits apply as they do to a full scan.
+    /// Visits the rows with the prefix `key` in an index that is not built yet. It uses the next best lookup,
+    /// so that creating an index does not turn a statement into a table scan.
     pub(super) fn scan_for_key(
         &self,
         reader: TableReader<'_>,
@@ -45,8 +52,14 @@ impl Scan {
         let columns = table.indexes.iter().map(|index| &index.columns).chain(uniques).nth(index);
         let columns = &columns.expect("the plan uses an existing index")[..self.access.keys.len()];
 
+        let reader = self.prune(reader, context);
+        let candidates = match self.fallbacks.iter().find(|access| access.is_built(reader)) {
+            Some(access) => rows(reader, access, context)?,
+            None => reader.rows(Direction::Backward),
+        };
+
         let mut row_key = Vec::new();
-        for row in self.prune(reader, context).rows(Direction::Backward) {
+        for row in candidates {
             context.spend(1)?;
             row_key.clear();
 

@@ -437,7 +437,7 @@ impl Scan {
         let reader = self.prune(view.reader(self.table), context);
         if let Some(access) = &self.disk_access
             && view.has_disk_rows(self.table)
-            && !matches!(access.path, Path::Index(index) if !reader.is_index_built(index))
+            && access.is_built(reader)
         {
             let rows = disk::rows(reader, access, context)?;
             self.scan_pages(|consume| visit_batches(rows, consume), context, &mut visit)

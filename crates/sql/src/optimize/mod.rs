@@ -341,6 +341,7 @@ impl Optimizer<'_> {
         scan.access = access;
         scan.time_bounds = time_bounds(scan, table, &conditions);
         scan.disk_access = if self.has_indexes { None } else { disk_access(scan, table, &conditions) };
+        scan.fallbacks = fallbacks(scan, table, &conditions);
 
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));
         for (_, condition) in rest {
@@ -438,6 +439,28 @@ fn disk_access(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Option<Box
     };
 
     best_access(table, &restrictions, is_usable).map(|(access, _)| Box::new(access))
+}
+
+/// Returns the value of [`Scan::fallbacks`].
+fn fallbacks(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Vec<Access> {
+    fn has_subquery(expr: &Expr) -> bool {
+        expr.subquery().is_some() || expr.operands().iter().any(has_subquery)
+    }
+
+    let mut found = Vec::<Access>::new();
+    if !matches!(scan.access.path, Path::Index(_)) {
+        return found;
+    }
+
+    let mut restrictions = restrictions(scan, conditions);
+    restrictions.retain(|restriction| !has_subquery(&restriction.other));
+    while let Some((next, _)) = best_access(table, &restrictions, |access| {
+        found.iter().chain([&scan.access]).all(|known| known.path != access.path)
+    }) {
+        found.push(next);
+    }
+
+    found
 }
 
 fn best_access(

@@ -482,6 +482,7 @@ impl<'a> Planner<'a> {
             placement,
             access: Access::FULL_SCAN,
             disk_access: None,
+            fallbacks: Vec::new(),
             time_bounds: Vec::new(),
             ranges: Vec::new(),
             conditions: Vec::new(),
