@@ -111,6 +111,22 @@ impl Catalog {
             .map(|(id, _)| id)
     }
 
+    /// Returns the columns in whose order an entity copy is filled, or `None` for any other table. The
+    /// entries of the source's index start with them, both in memory and on disk.
+    pub fn backfill_order(&self, copy: TableId) -> Option<Vec<usize>> {
+        let copy = self.tables.get(usize::from(copy))?;
+        let source = self.tables.get(usize::from(copy.copy_source()?))?;
+        let TableKind::Table(TableOrganization::History { key, time }) = copy.kind else { return None };
+
+        let mut columns = source.indexes[source.history_index(key, time)?].columns.clone();
+        if let TableKind::Table(TableOrganization::History { key, .. }) = source.kind
+            && !columns.contains(&key)
+        {
+            columns.push(key);
+        }
+        Some(columns)
+    }
+
     /// Returns the decision ID table of an event table, if it has one.
     pub fn decision_ids_of(&self, source: TableId) -> Option<TableId> {
         (0..)

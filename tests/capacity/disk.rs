@@ -107,6 +107,49 @@ fn event_table_with_a_key_and_a_view_moves_to_disk() {
 }
 
 #[test]
+fn writes_and_procedures_are_limited_in_their_disk_reads() {
+    let sections = "[snapshot]\ninline_bytes = 0\n[limits]\ntransaction_disk_rows = 20\n";
+    let mut server = Server::with(&Settings { sections, ..settings() });
+    deploy(&server);
+    pay(&server, 0..30);
+    assert_eq!(server.http_sql("CREATE PROCEDURE Purge AS DELETE FROM pays WHERE id >= 0").status, 200);
+    snapshot(&server);
+    server.kill();
+    server.restart();
+
+    for statement in ["DELETE FROM pays WHERE id >= 0", "CALL Purge()"] {
+        let reply = server.http_sql(statement);
+        assert!(reply.status < 500 && reply.body.contains("limits.transaction_disk_rows"), "{}", reply.body);
+    }
+
+    pay(&server, 0..31);
+    assert_rows(&server, "pays", 31);
+}
+
+#[test]
+fn schema_files_are_limited_in_their_disk_reads() {
+    let pack = tempfile::Builder::new().prefix("shop").tempdir().unwrap();
+    let schema = pack.path().join("schema.sql");
+    fs::write(&schema, SCHEMA).unwrap();
+    fs::write(pack.path().join("pays.toml"), POLICY).unwrap();
+
+    let sections = "[snapshot]\ninline_bytes = 0\n[limits]\nschema_change_disk_rows = 5\n";
+    let mut server = Server::with(&Settings { sections, packs: vec![pack.path().into()], ..settings() });
+    pay(&server, 0..10);
+    snapshot(&server);
+    server.kill();
+
+    fs::write(&schema, format!("{SCHEMA} CREATE UNIQUE INDEX once ON pays (account, id);")).unwrap();
+    server.spawn();
+    server.wait_for_log("about 10 rows are read from disk");
+    server.kill();
+
+    server.change_config("disk_rows = 5", "disk_rows = 10");
+    server.restart();
+    assert_rows(&server, "pays", 10);
+}
+
+#[test]
 fn acknowledged_decisions_survive_kills_during_flushes() {
     let mut server = Server::with(&settings());
     let mut count = 0;

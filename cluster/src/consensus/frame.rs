@@ -56,6 +56,8 @@ pub struct Heartbeat {
     pub is_blocked: bool,
     /// Whether its disk is nearly full.
     pub is_disk_critical: bool,
+    /// Whether it is building an index on disk.
+    pub is_indexing: bool,
     /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).

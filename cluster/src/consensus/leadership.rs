@@ -184,6 +184,17 @@ impl Consensus {
         }
     }
 
+    /// Transfers leadership to an eligible voter that has built all its indexes, if there is one.
+    pub fn hand_over_to_indexed(&mut self) {
+        if self.replica.is_leader()
+            && self.ticks >= self.leadership.next_handover_tick
+            && let Some(successor) =
+                self.best_follower(|_, heartbeat| heartbeat.impediment.is_none() && !heartbeat.is_indexing)
+        {
+            self.hand_over(successor);
+        }
+    }
+
     /// Records that a member refuses connections, which means that its process has exited. If it was the
     /// leader, an election starts without waiting for the timeout.
     pub fn report_peer_down(&mut self, member: u64) {

@@ -403,6 +403,7 @@ impl Consensus {
             is_applying: self.is_applying || self.is_blocked() || self.has_failed_partition(),
             is_blocked: self.is_blocked(),
             is_disk_critical: self.storage.is_disk_critical,
+            is_indexing: self.storage.is_indexing,
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,

@@ -21,6 +21,7 @@ pub enum Integrity {
 pub(super) struct StorageState {
     pub(super) integrity: Integrity,
     pub(super) is_disk_critical: bool,
+    pub(super) is_indexing: bool,
     pub(super) is_log_pinned: bool,
 }
 
@@ -32,6 +33,19 @@ impl Consensus {
 
     pub(super) fn has_failed_partition(&self) -> bool {
         self.storage.integrity == Integrity::Failed
+    }
+
+    /// Records whether this member is building an index on disk.
+    pub fn set_indexing(&mut self, is_indexing: bool) {
+        self.storage.is_indexing = is_indexing;
+    }
+
+    /// Returns whether a live, eligible voter other than this one is building an index.
+    pub fn is_follower_indexing(&self) -> bool {
+        let mut voters = self.replica.members().voters.iter().filter_map(|voter| self.peers.get(voter));
+        voters.any(|peer| {
+            peer.is_alive(self.ticks) && peer.heartbeat.is_indexing && peer.heartbeat.impediment.is_none()
+        })
     }
 
     /// Records whether more log entries could leave this member unable to free disk space.

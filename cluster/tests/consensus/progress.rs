@@ -224,3 +224,21 @@ fn full_followers_matter_only_if_the_quorum_needs_them() {
         assert_eq!(nodes.0[0].consensus.full_quorum_member().is_some(), follower == 2);
     }
 }
+
+#[test]
+fn leader_without_an_index_hands_over_to_a_member_that_has_it() {
+    let mut nodes = Nodes::three();
+    nodes.load(1);
+    assert!(!nodes.0[0].consensus.is_follower_indexing());
+
+    nodes.0[2].consensus.set_indexing(true);
+    for (is_indexing, leader) in [(true, 0), (false, 1)] {
+        nodes.0[1].consensus.set_indexing(is_indexing);
+        nodes.load(1);
+        assert!(nodes.0[0].consensus.is_follower_indexing());
+
+        nodes.0[0].consensus.hand_over_to_indexed();
+        nodes.load(2);
+        assert!(nodes.0[leader].consensus.leader_epoch().is_some());
+    }
+}

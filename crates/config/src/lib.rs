@@ -181,6 +181,9 @@ pub struct Limits {
     pub sql_timeout_ms: u64,
     /// Maximum rows that a schema change can read from disk while it blocks all calls. 0 means no limit.
     pub schema_change_disk_rows: u64,
+    /// Maximum rows that a stored procedure or SQL write can read from disk. Each lookup counts as 8 rows.
+    /// 0 means no limit.
+    pub transaction_disk_rows: u64,
 }
 
 /// Retention of the responses that are stored for idempotency keys.
@@ -335,6 +338,7 @@ impl Default for Limits {
             model_bytes: 1 << 30,
             sql_timeout_ms: 600_000,
             schema_change_disk_rows: 250_000,
+            transaction_disk_rows: 1_000_000,
         }
     }
 }

@@ -98,6 +98,8 @@ pub struct Partition {
     unpublished_logs: Vec<logs::LogEnd>,
     /// Maximum number of idempotency sessions.
     pub sessions_max: u64,
+    /// The value of `limits.transaction_disk_rows`.
+    pub disk_rows_max: u64,
     /// The receiver of the read snapshots that are used to compare replicas.
     pub digest_publisher: Option<Publish>,
 }
@@ -179,6 +181,7 @@ impl Partition {
             watermarks: None,
             unpublished_logs: Vec::new(),
             sessions_max: limits::SESSIONS_MAX,
+            disk_rows_max: 0,
             digest_publisher: None,
         }
     }

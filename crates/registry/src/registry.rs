@@ -24,7 +24,8 @@ use tollgate_procedures::{
     builtin, defaults, loaders,
     procedure::Procedure,
     sql::SqlError,
-    tasks::{self, Tasks},
+    system_call::SystemCall,
+    tasks::{self, RunTaskEverywhere, RunTaskInPartition, Tasks},
     transaction::{RULES_MAX, RuleEvaluator},
 };
 use tollgate_rules::{
@@ -122,6 +123,19 @@ impl RegisteredProcedure {
     #[inline]
     pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
         self.evaluated_policy.as_deref().map(|policy| policy as &dyn RuleEvaluator)
+    }
+
+    /// Returns whether `limits.transaction_disk_rows` applies. Rules have their scan limit instead, and
+    /// system procedures work in batches, except for those that run ad hoc writes.
+    #[inline]
+    pub fn has_read_limit(&self) -> bool {
+        match self.origin {
+            Origin::Pack => false,
+            _ if self.procedure.internal => {
+                [RunTaskInPartition::NAME, RunTaskEverywhere::NAME].contains(&self.procedure.name.as_str())
+            }
+            _ => self.evaluated_policy.is_none(),
+        }
     }
 
     /// Returns the policy whose decisions this procedure stores.

@@ -214,8 +214,12 @@ impl LeaderTasks {
         }
 
         let rows = data_config.get().session_rows;
+        let disk_rows_max = self.core.config.limits.transaction_disk_rows;
         for partition in 0..executors.partitions() {
-            executors.visit(partition, move |partition| partition.sessions_max = rows)?;
+            executors.visit(partition, move |partition| {
+                partition.sessions_max = rows;
+                partition.disk_rows_max = disk_rows_max;
+            })?;
         }
 
         Ok(())

@@ -3,6 +3,9 @@
 //! A row and its copy are usually in different partitions. A write to the source therefore only queues the
 //! change, and the transaction calls [`deliver_copies`] before it ends. The resulting writes are logged like
 //! any others, so replay and rollback do not treat copies specially.
+//!
+//! An incomplete copy holds exactly the source rows before each partition's backfill cursor. Writes maintain
+//! those, and [`backfill_copy`] adds the others without reading the copy.
 
 use crate::{
     Store, Timeline, WriteError,
@@ -16,6 +19,7 @@ use std::ops::{Bound, Deref, RangeInclusive};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
+    derived::BACKFILLS,
     record,
     ring::Ring,
     row::{RowBuf, RowRef, Slot, split_tail_value},
@@ -49,7 +53,9 @@ pub(crate) struct CopyShape {
     source_partitioning: Partitioning,
     /// The position of the source's index on the copy's key and timestamp.
     index: usize,
-    key_and_time: Vec<KeyColumn>,
+    /// The columns of a backfill cursor.
+    cursor_columns: Vec<KeyColumn>,
+    backfills: Option<TableId>,
     time_offset: usize,
     /// The columns by which that index sorts rows with the same key and timestamp.
     tie_breakers: Vec<KeyColumn>,
@@ -101,7 +107,8 @@ impl CopyShape {
             source,
             source_partitioning: shapes[usize::from(source)].partitioning,
             index,
-            key_and_time: key_columns(copy, &[key, time]),
+            cursor_columns: key_columns(table, &catalog.backfill_order(id)?),
+            backfills: catalog.find(BACKFILLS),
             time_offset: offset as usize,
             tie_breakers: key_columns(table, &table.tie_breakers(index)),
             omitted_fixed,
@@ -132,6 +139,14 @@ impl CopyShape {
         let mut image = RowBuf::default();
         self.project(row, &mut image);
         image
+    }
+
+    /// Returns whether the backfill of `copy` has yet to reach a row of the source in `store`.
+    fn awaits_backfill(&self, store: &Store, copy: TableId, row: RowRef<'_>) -> bool {
+        let Some(backfills) = self.backfills.filter(|table| store.count(*table) > 0) else { return false };
+        let cursor =
+            store.find_int(backfills, copy.into()).and_then(|id| store.row(backfills, id).tail_value(0));
+        cursor.is_some_and(|cursor| key::of_row(row, &self.cursor_columns).as_slice() >= cursor)
     }
 
     /// Returns the changes that affect the copy.
@@ -298,6 +313,10 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
             for CopyChange { old, new, .. } in shape.relevant(&changes) {
                 let [old, new] = [(old, &mut old_image), (new, &mut new_image)].map(|(row, image)| {
                     let row = row.as_ref()?.as_ref();
+                    if shape.awaits_backfill(stores[from], copy, row) {
+                        return None;
+                    }
+
                     let partition = stores[from].partition_of_row(copy, row)?;
                     let position = position_of(stores, partition);
                     if position.is_none() && !missing.contains(&partition) {
@@ -321,8 +340,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
     if missing.is_empty() { Ok(()) } else { Err(DeliveryError::Missing(missing)) }
 }
 
-/// Applies one change. Each row comes with the position of its store. The old row may be absent from the
-/// copy, because it has not been backfilled.
+/// Applies one change. Each row comes with the position of its store.
 fn apply_change(
     stores: &mut [&mut Store],
     copy: TableId,
@@ -351,92 +369,63 @@ fn apply_change(
 /// The approximate limit on the rows that one step of a backfill writes.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// Copies about `rows_max` source rows of one partition, starting at index key `from`. Returns their number,
-/// and the key at which to resume unless they were the last. `stores` must hold all partitions.
+/// The result of [`backfill_copy`].
+#[derive(Debug)]
+pub enum BackfillStep {
+    /// The number of copied rows, and the new cursor unless they were the last.
+    Copied(usize, Option<Vec<u8>>),
+    /// Nothing was copied, because too many rows have the same cursor.
+    TooManyTies,
+}
+
+/// Copies about `rows_max` source rows of one partition, starting at its cursor `from`, and up to `ties_max`
+/// more that a cursor cannot separate from them.
 ///
-/// Repeating a step is harmless, and the source may change between steps.
+/// `stores` must hold all partitions. The caller must store the new cursor in the same transaction.
 pub fn backfill_copy(
     stores: &mut [&mut Store],
     copy: TableId,
     partition: u16,
     from: &[u8],
     rows_max: usize,
-) -> Result<(usize, Option<Vec<u8>>), WriteError> {
+    ties_max: usize,
+) -> Result<BackfillStep, WriteError> {
+    assert!(rows_max > 0, "a step must make progress");
+
     let store = &*stores[usize::from(partition)];
     let (shape, _) = store.copy_shape(copy);
-    let mut groups = Vec::<(Vec<u8>, Vec<RowBuf>)>::new();
-    let mut next = None;
 
     // Rows without a key come first, and are not copied.
     let mut null = Vec::new();
-    dynamic::push_value(&Value::Null, shape.key_and_time[0].column_type, &mut null);
+    dynamic::push_value(&Value::Null, shape.cursor_columns[0].column_type, &mut null);
     let from = if from.is_empty() { Bound::Excluded(&null[..]) } else { Bound::Included(from) };
-    let rows =
-        store.reader(shape.source).index_range(shape.index, from, Bound::Unbounded, Direction::Forward);
 
-    // Stop only between groups of equal key and timestamp, because the next step resumes at a key.
-    for (count, row) in rows.enumerate() {
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut last = Vec::new();
+    let mut next = None;
+    for row in store.reader(shape.source).index_range(shape.index, from, Bound::Unbounded, Direction::Forward)
+    {
+        let cursor = key::of_row(row.row(), &shape.cursor_columns);
+        if cursor != last && (rows.len() >= rows_max || bytes >= STEP_BYTES_MAX) {
+            next = Some(cursor);
+            break;
+        }
+        if rows.len() >= rows_max.saturating_add(ties_max) {
+            return Ok(BackfillStep::TooManyTies);
+        }
+
         let row = shape.copy_of(row.row());
-        let key = key::of_row(row.as_ref(), &shape.key_and_time);
-        match groups.last_mut() {
-            Some((last, rows)) if *last == key => rows.push(row),
-            _ if count >= rows_max => {
-                next = Some(key);
-                break;
-            }
-            _ => groups.push((key, vec![row])),
+        bytes += row.fixed.len() + row.tail.len();
+        rows.push(row);
+        last = cursor;
+    }
+
+    for row in &rows {
+        if let Some(target) = stores[0].partition_of_row(copy, row.as_ref()) {
+            stores[usize::from(target)].insert(copy, row.as_ref())?;
         }
     }
 
-    let mut copied = 0;
-    let mut bytes_left = STEP_BYTES_MAX;
-    for (key, rows) in groups {
-        // An incomplete group is repeated by the next step, which skips the rows that it already has.
-        if let Some(target) = stores[0].partition_of_row(copy, rows[0].as_ref())
-            && !backfill_group(stores[usize::from(target)], copy, partition, &rows, &mut bytes_left)?
-        {
-            return Ok((copied, Some(key)));
-        }
-
-        copied += rows.len();
-    }
-
-    Ok((copied, next))
-}
-
-/// Makes the copy agree with `rows`: all source rows of one partition, key and timestamp, in index order.
-/// Returns `false` if that exhausts `bytes_left` and is therefore incomplete.
-fn backfill_group(
-    target: &mut Store,
-    copy: TableId,
-    partition: u16,
-    rows: &[RowBuf],
-    bytes_left: &mut usize,
-) -> Result<bool, WriteError> {
-    debug_assert!(!rows.is_empty(), "a group is created with its first row");
-
-    let (shape, ring) = target.copy_shape(copy);
-    let is_from_partition = |row: &RowRef<'_>| target.partition_of_row(shape.source, *row) == Some(partition);
-    let mut copied =
-        Vec::from_iter(target.rows_at_same_time(copy, rows[0].as_ref()).filter(is_from_partition));
-    shape.sort_ties(ring, &mut copied);
-
-    // `copied` is newest first, and `rows` is oldest first.
-    let matching = copied.iter().rev().zip(rows).take_while(|(copied, row)| **copied == row.as_ref()).count();
-    // Rows that were written during the backfill must follow the older ones.
-    let misplaced: Vec<_> = copied[..copied.len() - matching].iter().map(|row| row.to_buf()).collect();
-    for row in misplaced {
-        target.delete_equal(copy, row.as_ref())?;
-    }
-
-    for row in &rows[matching..] {
-        if *bytes_left == 0 {
-            return Ok(false);
-        }
-
-        target.insert(copy, row.as_ref())?;
-        *bytes_left = bytes_left.saturating_sub(row.fixed.len() + row.tail.len());
-    }
-
-    Ok(true)
+    Ok(BackfillStep::Copied(rows.len(), next))
 }

@@ -71,7 +71,7 @@ mod write;
 mod written;
 
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
-pub use copies::{DeliveryError, backfill_copy, deliver_copies, position_of};
+pub use copies::{BackfillStep, DeliveryError, backfill_copy, deliver_copies, position_of};
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
 pub use expiry::{Expired, expire};

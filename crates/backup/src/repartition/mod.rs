@@ -163,6 +163,13 @@ fn target_of(ring: &Ring, table: &TableDef, source: usize, row: RowRef<'_>) -> u
 }
 
 impl Mover<'_> {
+    /// Returns whether a derived table awaits its backfill. An entity copy must be empty when that starts.
+    fn is_incomplete(&self, id: TableId) -> bool {
+        self.catalog
+            .find(BACKFILLS)
+            .is_some_and(|backfills| self.sources[0].find_int(backfills, id.into()).is_some())
+    }
+
     /// Copies a table, unless another module is responsible for it.
     fn table(&mut self, id: TableId, table: &TableDef) -> Result<()> {
         let name = table.name.as_str();
@@ -170,6 +177,7 @@ impl Mover<'_> {
         let all = self.targets.len();
         match name {
             _ if table.is_stream() || table.decision_table().is_some() => Ok(()),
+            _ if table.copy_source().is_some() && self.is_incomplete(id) => Ok(()),
             _ if table.partition_column.is_some() => {
                 self.route(name, |from, row| target_of(ring, table, from, row))
             }
@@ -200,7 +208,7 @@ impl Mover<'_> {
                 Ok(())
             }
             "TOLLGATE_SESSIONS" => self.sessions(id),
-            // A backfill is idempotent, so it can start over.
+            // Cursors refer to the old partitions, so a backfill starts over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {
                 let values = [column_value(table, row, 0), Value::Varbinary(Vec::new()), Value::BigInt(0)];
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))

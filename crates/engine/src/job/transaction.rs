@@ -26,7 +26,8 @@ use tollgate_rules::runtime::orphans;
 use tollgate_rules::runtime::shared_lists;
 use tollgate_schema::codec::response;
 use tollgate_storage::{
-    DeliveryError, Scope as WriteScope, SharedRows, Store, WriteError, deliver_copies, tier::DiskError,
+    DeliveryError, Scope as WriteScope, SharedRows, Store, WriteError, deliver_copies,
+    tier::{DiskError, ReadLimit},
 };
 
 /// The reason that a transaction must be rolled back.
@@ -238,6 +239,33 @@ impl Job {
     /// and discard those tables.
     #[inline]
     pub(super) fn execute(
+        &mut self,
+        request: &Request<'_>,
+        parameters: &[u8],
+    ) -> Result<(u16, Option<String>, Decision), Rollback> {
+        let rows_max = if request.registered.has_read_limit() {
+            self.partition(request.home()).disk_rows_max
+        } else {
+            0
+        };
+        let limit = ReadLimit::start(rows_max);
+        let outcome = self.execute_guarded(request, parameters);
+
+        // Unlike other failed reads, this one would fail again on a retry.
+        if limit.is_exceeded() {
+            return Err(Rollback::Abort(Abort::Statement(format!(
+                "the transaction would block other calls while it reads too many rows from disk; filter by a \
+                 key or by an index that has finished building, change at most {} rows at a time, or raise \
+                 limits.transaction_disk_rows above {rows_max}",
+                rows_max.div_ceil(100)
+            ))));
+        }
+
+        outcome
+    }
+
+    #[inline]
+    fn execute_guarded(
         &mut self,
         request: &Request<'_>,
         parameters: &[u8],

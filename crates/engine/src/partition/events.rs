@@ -209,6 +209,7 @@ impl Partition {
             watermarks: self.watermarks.take(),
             digest_publisher: self.digest_publisher.take(),
             sessions_max: self.sessions_max,
+            disk_rows_max: self.disk_rows_max,
             is_serving: self.is_serving,
             ..other
         };

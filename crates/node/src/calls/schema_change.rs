@@ -6,6 +6,8 @@
 mod builds;
 mod disk_cost;
 
+pub use builds::Backfill;
+
 use super::{
     CallError, forwarded, models,
     router::{AdmissionError, CallRouter},
@@ -437,6 +439,8 @@ impl SchemaChanges {
         let task = StartupTask {
             registry: registry.clone(),
             ring: self.router.shared_ring(),
+            board: self.board.clone(),
+            disk_rows_max: self.disk_rows_max,
             given_us,
             before: Arc::clone(&before),
             models: ModelSet::default(),
@@ -764,6 +768,8 @@ impl<T: Task> Task for TimedTask<T> {
 struct StartupTask {
     registry: Arc<Registry>,
     ring: Arc<Ring>,
+    board: Arc<StatusBoard>,
+    disk_rows_max: u64,
     given_us: Option<i64>,
     /// Receives the catalog as it was before the task ran.
     before: Arc<Mutex<Arc<Catalog>>>,
@@ -783,6 +789,10 @@ impl Task for StartupTask {
         let builds = Builds::read(stores);
         let change = SchemaChange::at_startup(&self.registry, stores[0], &builds, given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
+            let scans = Vec::from_iter(stores.iter().flat_map(|store| store.disk_scans(change.after())));
+            disk_cost::check(&scans, change.after(), &self.board, self.disk_rows_max)
+                .map_err(|error| Abort::Row(error.to_string()))?;
+
             let before = stores[0].catalog().clone();
             change.run(stores)?;
             let skipped = seed_rows::write(

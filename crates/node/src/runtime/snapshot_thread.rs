@@ -173,6 +173,9 @@ impl SnapshotThread {
 
         let stop = Arc::new(StopSignal::default());
         let tier = files.directory.tier.clone();
+        // The schema change at startup needs the cache capacity, and can precede the first measurement.
+        *source.board.disk_tier.lock() = tier.stats();
+
         let (compactor, compaction_thread) = compactor::start(tier.clone())?;
         let scrub_thread = scrub::start(&source, files.directory.clone(), sender.clone(), stop.clone())?;
         source.backpressure.snapshot_thread.get_or_init(|| sender.clone());

@@ -19,7 +19,7 @@ use tollgate_schema::{
     derived::PENDING_DEPLOYMENTS,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic};
+use tollgate_storage::{Store, dynamic, tier::SMALL_TABLE_ROWS};
 
 /// The effect that a schema change is meant to have on a pack's pending deployment.
 pub enum Request {
@@ -63,6 +63,11 @@ pub struct PendingDeployment {
 }
 
 impl PendingDeployment {
+    /// Returns whether the deployment waits for a derived table.
+    pub fn needs_table(&self, table: TableId) -> bool {
+        self.needs.iter().any(|need| need.derived == Some(table))
+    }
+
     /// Returns whether the deployment is going to replace the active rules.
     pub(super) fn is_release(&self) -> bool {
         !self.options.is_shadow && self.error.is_none()
@@ -91,6 +96,8 @@ pub struct Builds {
     pub pending: Vec<PendingDeployment>,
     /// The table size up to which a deployment does its builds in its own transaction.
     pub inline_rows_max: u64,
+    /// Whether a member that could become the leader is still building an index.
+    pub is_follower_indexing: bool,
     /// The number of processed rows for each incomplete derived table.
     pub backfills: BTreeMap<TableId, u64>,
     /// The estimated size of each table.
@@ -108,7 +115,8 @@ impl Builds {
         let stored = stored_models::rows(&*stores[0], PENDING_DEPLOYMENTS);
         let mut builds = Builds {
             pending: stored.filter_map(|row| serde_json::from_slice(row.tail_value(1)?).ok()).collect(),
-            inline_rows_max: backfill::SMALL_TABLE_ROWS,
+            inline_rows_max: SMALL_TABLE_ROWS,
+            is_follower_indexing: false,
             backfills: backfill::progress(stores),
             rows: BTreeMap::new(),
             on_disk: BTreeSet::new(),
@@ -158,7 +166,7 @@ impl Builds {
     pub(super) fn is_building(&self, need: &Need) -> bool {
         match need.derived {
             Some(table) => self.backfills.contains_key(&table),
-            None => self.index_state(need) == Some(false),
+            None => self.index_state(need) == Some(false) || self.is_follower_indexing,
         }
     }
 
@@ -178,7 +186,9 @@ impl Builds {
             copied.1 += rows;
         }
 
-        let awaits_index = |need: &Need| self.is_building(need) && self.index_state(need) == Some(false);
+        let awaits_index = |need: &Need| {
+            self.is_building(need) && (need.derived.is_none() || self.index_state(need) == Some(false))
+        };
         let (phase, (rows_done, rows_total)) = match pending.error {
             Some(_) => ("failed", copied),
             None if self.is_ready(pending) => ("activating", copied),

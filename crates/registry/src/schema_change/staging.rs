@@ -72,7 +72,7 @@ impl SchemaChange {
         let mut deferred = Vec::new();
 
         match self.request.take() {
-            None => self.require_indexes(registry, builds)?,
+            None => self.require_indexes(builds)?,
             Some(Request::Cancel { pack }) => ended.push(pack),
             Some(Request::Fail { pending, error }) => {
                 require_current(builds, &pending.pack, pending.requested_us)?;
@@ -179,15 +179,15 @@ impl SchemaChange {
         old.kind != TableKind::Table(TableOrganization::Heap) && need.index.iter().all(keeps_type)
     }
 
-    /// Rejects DDL after which rules would depend on an unfinished index or copy of a table on disk.
-    fn require_indexes(&self, registry: &Registry, builds: &Builds) -> Result<(), SchemaChangeError> {
-        let active = reads(&self.before, registry.policies().iter());
+    /// Rejects a change after which rules would depend on an unfinished index or copy of a table on disk.
+    pub(super) fn require_indexes(&self, builds: &Builds) -> Result<(), SchemaChangeError> {
+        let active = reads(&self.before, self.policies_before.iter());
         for need in reads(&self.after, self.after.policies().iter()).difference(&active) {
             if !builds.on_disk.contains(&need.input) || !self.is_missing(need, builds) {
                 continue;
             }
 
-            if need.derived.is_some() && !self.deployments().is_empty() {
+            if need.derived.is_some() {
                 return Err(SchemaChangeError::Declaration(format!(
                     "the rules need a new entity copy of {}; use `tollgate rules deploy`, which builds it \
                      before it activates them",
@@ -277,6 +277,14 @@ impl SchemaChange {
             staged: Staged { deferred, ..staged },
             ..change
         })
+    }
+}
+
+impl Builds {
+    /// Returns whether active rules read an index that this node has yet to build.
+    pub fn blocks_decisions(&self, registry: &Registry) -> bool {
+        let needs = reads(registry.catalog(), registry.policies().iter());
+        needs.iter().any(|need| need.derived.is_none() && self.index_state(need) == Some(false))
     }
 }
 

@@ -90,9 +90,11 @@ impl SchemaChange {
         if !deferred.is_empty()
             && let Ok(Some(rest)) = plan(&skipped)
         {
+            rest.require_indexes(builds)?;
             return rest.reserve(registry, builds, Vec::new(), deferred, &full.after).map(Some);
         }
 
+        full.require_indexes(builds)?;
         let future = full.after.clone();
         full.reserve(registry, builds, Vec::new(), Vec::new(), &future).map(Some)
     }

@@ -4,6 +4,7 @@ use super::{
     copies::{alter, assert_copies_match, backfill, derived_tables, pack, random_call},
     operations::Harness,
 };
+use tollgate_procedures::tasks::Task;
 use tollgate_registry::{
     Registry,
     schema_change::{
@@ -12,9 +13,16 @@ use tollgate_registry::{
     },
     testing::Database,
 };
-use tollgate_rules::{ruleset, tiering::tiered_tables};
+use tollgate_rules::{
+    ruleset,
+    runtime::{
+        backfill::{BackfillError, step},
+        timers::TimersFire,
+    },
+    tiering::tiered_tables,
+};
 use tollgate_schema::{catalog::PackDef, value::Value};
-use tollgate_storage::tier::{FlushOptions, MemoryDisk, SegmentCache};
+use tollgate_storage::tier::{FlushOptions, MemoryDisk, ReadLimit, SegmentCache};
 
 /// Returns a pack that reads no history and has no index on the device.
 fn first() -> PackDef {
@@ -227,4 +235,114 @@ fn nothing_reads_an_unfinished_index() {
     alter(&mut database, "DROP INDEX by_device; CREATE INDEX by_device ON pays (device, at, id)");
     assert!(database.stores_mut().iter().any(|store| store.has_unbuilt_indexes()));
     assert!(format!("{:?}", pay(&mut database, 3_001).unwrap()).contains("REVIEW"));
+}
+
+/// Inserts rows that have the same device, shop and timestamp.
+fn insert_ties(database: &mut Database, count: i64, cards: i64) {
+    let at = Value::Timestamp(database.now_us);
+    for id in 0..count {
+        database.call("PAYS.insert", (id % cards, id, "a", 1, at.clone(), Value::Null)).unwrap();
+    }
+}
+
+#[test]
+fn backfill_resumes_between_rows_with_the_same_key_and_timestamp() {
+    let Harness(mut database) = Harness::new(&pack("", false));
+    insert_ties(&mut database, 400, 200);
+    flush(&mut database, &mut MemoryDisk::default());
+    insert_ties(&mut database, 200, 200);
+    assert!(!deploy(&mut database, &pack("", true)));
+
+    for card in 0..200_i64 {
+        let limit = ReadLimit::start(150);
+        backfill(&mut database, 4);
+        drop(limit);
+
+        database.call("Relocate", ("b", card * 7 % 400)).unwrap();
+        if card % 5 == 0 {
+            database.call("Remove", (card, 1)).unwrap();
+        }
+    }
+
+    finish(&mut database, &pack("", true));
+}
+
+#[test]
+fn backfill_rejects_ties_that_the_index_cannot_separate() {
+    let Harness(mut database) = Harness::new(&pack("", false));
+    insert_ties(&mut database, 10_002, 1);
+    assert!(!deploy(&mut database, &pack("", true)));
+
+    let policies = database.registry().policies().clone();
+    let mut stores = Vec::from_iter(database.stores_mut());
+    let error = (0..20).find_map(|_| step(&policies, &mut stores, 1).err());
+    assert!(matches!(error, Some(BackfillError::Impossible { .. })), "{error:?}");
+}
+
+#[test]
+fn index_cannot_change_under_a_backfill_cursor() {
+    let Harness(mut database) = Harness::new(&pack("", false));
+    insert_ties(&mut database, 100, 100);
+    assert!(!deploy(&mut database, &pack("", true)));
+    assert!(backfill(&mut database, 1));
+
+    let text = "ALTER TABLE pays ADD PRIMARY KEY (card, id)";
+    let (change, _) = SchemaChange::by_ddl(database.registry(), text, database.now_us).unwrap();
+    let builds = builds(&mut database);
+    let mut change = change.stage(database.registry(), &builds).unwrap();
+    let error = change.run(&mut Vec::from_iter(database.stores_mut())).unwrap_err();
+    assert!(error.to_string().contains("while an entity copy is being built"), "{error}");
+}
+
+#[test]
+fn ddl_cannot_make_active_rules_wait_for_a_copy() {
+    let Harness(mut database) = Harness::new(&pack("", true));
+    alter(&mut database, "CREATE INDEX by_shop_too ON pays (shop, at, device)");
+    insert_ties(&mut database, 10, 10);
+    flush(&mut database, &mut MemoryDisk::default());
+
+    let (change, _) =
+        SchemaChange::by_ddl(database.registry(), "DROP INDEX by_shop", database.now_us).unwrap();
+    let builds = builds(&mut database);
+    let error = change.stage(database.registry(), &builds).map(drop).unwrap_err();
+    assert!(error.to_string().contains("need a new entity copy"), "{error}");
+}
+
+#[test]
+fn timer_waits_for_an_unfinished_index() {
+    let mut harness = Harness::new(&first());
+    let mut disk = MemoryDisk::default();
+    insert_ties(&mut harness.0, 2_500, 1);
+    flush(&mut harness.0, &mut disk);
+
+    let mut delayed = pack("", false);
+    delayed.files[0].1.push_str(
+        "tags.seen = { of = 'c', lasts = '1d' }
+        [[rule]]\nname = 'late'\nafter = '1m'\nwhen = 'd.pays.within(\"1d\").size() > 0'\ntag = ['seen']",
+    );
+    harness.deploy(&delayed);
+    let Harness(mut database) = harness;
+    database.call("pay", (2, 3_000, "a", 1, Value::Timestamp(database.now_us))).unwrap();
+    database.now_us += 120_000_000;
+
+    assert!(database.call_system(&TimersFire::default()).is_err());
+    assert_eq!(database.table("TOLLGATE_TIMERS").rows.len(), 1);
+
+    while database.stores_mut().iter().any(|store| store.has_unbuilt_indexes()) {
+        flush(&mut database, &mut disk);
+    }
+    assert!(database.call_system(&TimersFire::default()).unwrap().failures.is_empty());
+}
+
+#[test]
+fn procedure_keeps_its_lookup_while_a_better_index_is_built() {
+    let Harness(mut database) = Harness::new(&pack("", false));
+    insert_ties(&mut database, 1_000, 500);
+    flush(&mut database, &mut MemoryDisk::default());
+    alter(&mut database, "CREATE INDEX by_both ON pays (shop, card)");
+
+    let limit = ReadLimit::start(100);
+    database.call("Remove", (7, 1)).unwrap();
+    drop(limit);
+    assert_eq!(database.table("pays").rows.len(), 998);
 }

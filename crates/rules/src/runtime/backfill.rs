@@ -1,8 +1,8 @@
 //! Fills new [derived tables](tollgate_schema::derived) from existing data, in short transactions.
 //!
-//! Writes maintain a derived table from its creation, but nothing reads it while it is listed in
-//! [`BACKFILLS`]. A deployment waits for that. If DDL replaces a table under active rules, for example by
-//! changing the type of its key, they search all partitions meanwhile.
+//! Nothing reads a derived table while it is listed in [`BACKFILLS`], and a deployment waits for that. If DDL
+//! replaces a table under active rules, for example by changing the type of its key, they search all
+//! partitions meanwhile.
 
 use super::{
     decision_ids, retention,
@@ -15,18 +15,44 @@ use tollgate_procedures::{abort::Abort, transaction::MultiTx};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     decision_tables::{DecisionRow, DecisionTable},
-    derived::BACKFILLS,
+    derived::{BACKFILLS, has_same_keys},
     record::column_value,
     types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, backfill_copy, dynamic, key};
+use tollgate_storage::{BackfillStep, Store, backfill_copy, dynamic, key, tier::SMALL_TABLE_ROWS};
 
-/// The number of rows up to which a transaction may read a whole table.
-pub const SMALL_TABLE_ROWS: u64 = 2_000;
+/// The number of rows with the same cursor that a step may copy for a pending deployment.
+const TIES_MAX: usize = 10_000;
 
 /// The column of [`BACKFILLS`] that counts the processed rows.
 const ROWS_DONE: usize = 2;
+
+/// The reason that a step has failed.
+#[derive(Debug)]
+pub enum BackfillError {
+    Abort(Abort),
+    /// The copy cannot be filled in short transactions. The step has changed nothing.
+    Impossible {
+        copy: TableId,
+        reason: String,
+    },
+}
+
+impl From<Abort> for BackfillError {
+    fn from(abort: Abort) -> BackfillError {
+        BackfillError::Abort(abort)
+    }
+}
+
+impl From<BackfillError> for Abort {
+    fn from(error: BackfillError) -> Abort {
+        match error {
+            BackfillError::Abort(abort) => abort,
+            BackfillError::Impossible { reason, .. } => Abort::user(reason),
+        }
+    }
+}
 
 /// Returns whether a lookup would scan a large table, because this node is still building the index.
 pub fn needs_scan(store: &Store, table: TableId, index: usize) -> bool {
@@ -96,6 +122,8 @@ pub fn schedule(
     let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(()) };
 
     for (target, table) in (0..).zip(&catalog.tables) {
+        check_cursors(stores, before, backfills, target)?;
+
         let was_derived =
             before.tables.get(usize::from(target)).is_some_and(|old| old.derived_from().is_some());
         let Some(input) = input_of(&catalog, target) else {
@@ -130,6 +158,56 @@ pub fn schedule(
     Ok(())
 }
 
+/// Rejects a change from the catalog `before` that alters the meaning of a half-filled copy's cursors.
+fn check_cursors(
+    stores: &[&mut Store],
+    before: &Catalog,
+    backfills: TableId,
+    copy: TableId,
+) -> Result<(), Abort> {
+    let after = stores[0].catalog();
+    let Some((old, new)) = before.backfill_order(copy).zip(after.backfill_order(copy)) else { return Ok(()) };
+
+    let is_same = old.len() == new.len()
+        && old.into_iter().zip(new).all(|(old, new)| {
+            let old = &before.table(copy).columns[old];
+            let new = &after.table(copy).columns[new];
+            old.name == new.name && old.refinement == new.refinement && has_same_keys(old, new)
+        });
+    let mut cursors = stores
+        .iter()
+        .filter_map(|store| store.row(backfills, store.find_int(backfills, copy.into())?).tail_value(0));
+    if is_same || cursors.all(<[u8]>::is_empty) {
+        return Ok(());
+    }
+
+    Err(Abort::user(
+        "cannot change an index or key while an entity copy is being built from it; wait for the build, or \
+         cancel its deployment",
+    ))
+}
+
+/// Returns the limit on rows with the same cursor. A copy that active rules read has none, because there is
+/// no deployment to reject.
+fn ties_max(policies: &Policies, copy: TableId) -> usize {
+    let rules = policies.iter().flat_map(|policy| policy.with_follow_ups().chain(policy.shadow.as_deref()));
+    let mut paths = rules.flat_map(|rules| &rules.sources.entities).flat_map(|entity| &entity.histories);
+    if paths.any(|path| path.copy == Some(copy)) { usize::MAX } else { TIES_MAX }
+}
+
+fn too_many_ties(catalog: &Catalog, source: TableId, copy: TableId) -> BackfillError {
+    let table = catalog.table(source);
+    let columns = catalog.backfill_order(copy).into_iter().flatten();
+    let columns = Vec::from_iter(columns.map(|column| table.columns[column].name.as_str())).join(", ");
+    let reason = format!(
+        "cannot build an entity copy of {}: more than {TIES_MAX} rows of one partition have the same \
+         ({columns}); replace the entity's index with one that ends with a distinguishing column, such as \
+         the event ID, and deploy again",
+        table.name
+    );
+    BackfillError::Impossible { copy, reason }
+}
+
 fn set_cursor(
     store: &mut Store,
     backfills: TableId,
@@ -155,7 +233,7 @@ fn remove(stores: &mut [&mut Store], table: TableId, target: TableId) -> Result<
 
 /// Advances the oldest backfill that is not waiting for an index by about `rows_max` rows. Returns `false` if
 /// there is none. `stores` must hold all partitions.
-pub fn step(policies: &Policies, stores: &mut [&mut Store], rows_max: usize) -> Result<bool, Abort> {
+pub fn step(policies: &Policies, stores: &mut [&mut Store], rows_max: usize) -> Result<bool, BackfillError> {
     for target in progress(stores).into_keys() {
         if advance(policies, stores, target, rows_max)? {
             return Ok(true);
@@ -170,7 +248,7 @@ fn advance(
     stores: &mut [&mut Store],
     target: TableId,
     rows_max: usize,
-) -> Result<bool, Abort> {
+) -> Result<bool, BackfillError> {
     let catalog = stores[0].catalog().clone();
     let backfills = catalog.find(BACKFILLS).expect("the table is created with the first derived table");
 
@@ -189,7 +267,14 @@ fn advance(
     let store = &*stores[partition];
     let (rows, next) = match catalog.table(target).copy_source() {
         Some(source) if needs_scan(store, source, store.backfill_index(target)) => return Ok(false),
-        Some(_) => backfill_copy(stores, target, partition as u16, &from, rows_max)?,
+        Some(source) => {
+            let step =
+                backfill_copy(stores, target, partition as u16, &from, rows_max, ties_max(policies, target));
+            match step.map_err(Abort::Write)? {
+                BackfillStep::Copied(rows, next) => (rows, next),
+                BackfillStep::TooManyTies => return Err(too_many_ties(&catalog, source, target)),
+            }
+        }
         None => {
             let ring = store.placement().expect("only partitions use derived tables").0.clone();
             let stores = stores.iter_mut().map(|store| &mut **store).collect();

@@ -144,8 +144,13 @@ pub(crate) fn fire(
                 }),
         };
 
-        if let Err(error) = result {
-            report.failures.push(format!("{} after decision {}: {error}", rules.id.full_name, hex(&id)));
+        match result {
+            Ok(_) => {}
+            // The rollback restores the timer, which can succeed later.
+            Err(error @ Abort::Unavailable(_)) => return Err(error),
+            Err(error) => {
+                report.failures.push(format!("{} after decision {}: {error}", rules.id.full_name, hex(&id)));
+            }
         }
     }
 

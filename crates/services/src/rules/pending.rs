@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::time::{sleep, timeout};
-use tollgate_node::calls::schema_change::SchemaRejection;
+use tollgate_node::calls::schema_change::{Backfill, SchemaRejection};
 use tollgate_registry::{
     Registry,
     schema_change::{
@@ -141,7 +141,9 @@ async fn advance(
     was_busy: &mut bool,
     attempts: &mut Attempts,
 ) -> Result<(), SchemaRejection> {
-    if service.router.registry().catalog().find(BACKFILLS).is_none() {
+    if service.router.registry().catalog().find(BACKFILLS).is_none()
+        && service.board.disk_tier.lock().files == 0
+    {
         *was_busy = false;
         return Ok(());
     }
@@ -150,8 +152,15 @@ async fn advance(
     *service.board.deployments.lock() =
         builds.pending.iter().map(|pending| builds.describe(pending)).collect();
 
-    let is_busy =
-        !builds.backfills.is_empty() || builds.pending.iter().any(|pending| pending.error.is_none());
+    // A member that was down during a build can be elected before it has caught up on it.
+    let is_blocked = builds.blocks_decisions(&service.router.registry());
+    if is_blocked {
+        service.schema_changes.hand_over_to_indexed();
+    }
+
+    let is_busy = is_blocked
+        || !builds.backfills.is_empty()
+        || builds.pending.iter().any(|pending| pending.error.is_none());
     match (std::mem::replace(was_busy, is_busy), is_busy) {
         (false, false) => return Ok(()),
         (false, true) => tracing::info!("building entity copies and indexes"),
@@ -168,11 +177,23 @@ async fn advance(
     }
 
     let started = clock::now();
-    while !service.router.is_refusing()
-        && let Some(held) = service.schema_changes.backfill().await?
-    {
-        // Leave at least half of the time to clients.
-        sleep(held).await;
+    while !service.router.is_refusing() {
+        match service.schema_changes.backfill().await? {
+            // Leave at least half of the time to clients.
+            Backfill::Advanced(held) => sleep(held).await,
+            Backfill::Idle => break,
+            Backfill::Impossible { copy, reason } => {
+                tracing::error!("{reason}");
+                for pending in &builds.pending {
+                    if pending.needs_table(copy) {
+                        apply(service, Request::Fail { pending: pending.clone(), error: reason.clone() })
+                            .await?;
+                    }
+                }
+                break;
+            }
+        }
+
         if started.elapsed() >= TICK {
             return Ok(());
         }

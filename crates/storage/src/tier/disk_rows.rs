@@ -1,13 +1,14 @@
 //! The live disk rows of a table: those of its last flush, minus the rows deleted or expired since.
 
 use super::{
-    Direction, DiskTable, NEVER, RowStream,
+    Direction, DiskError, DiskTable, NEVER, RowStream,
     arena::Arena,
     block::KeyRows,
     cache::lock,
     disk_table::{scan_tree, starts_with},
     format::{Key, KeyRange},
     merge::{merge, sort_groups, sorted},
+    read_limit::{SMALL_TABLE_ROWS, is_in_transaction},
     segment::Segment,
     tombstones::Tombstones,
 };
@@ -225,8 +226,8 @@ impl DiskRows {
 
         let is_within = {
             let range = range.clone();
-            let columns = columns.to_vec();
-            move |row: &RowCow<'_>| range.contains(&key::of_row(row.row(), &columns))
+            let order = order.clone();
+            move |row: &RowCow<'_>| range.contains(&key::of_row(row.row(), &order))
         };
 
         let rows = if starts_with(&table.clustering, columns) {
@@ -258,6 +259,8 @@ impl DiskRows {
             } else {
                 rows
             }
+        } else if is_in_transaction() && self.estimated_count() > SMALL_TABLE_ROWS {
+            DiskError(format!("an index on {} is being built; try again later", table.name)).raise()
         } else {
             self.unindexed_range(columns, range, direction)
         };

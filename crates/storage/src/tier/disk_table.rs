@@ -9,6 +9,7 @@ use super::{
     cache::{TableCache, lock},
     encode_time,
     format::{COLUMNS_BYTES_MAX, DiskIndex, Key, KeyRange, Metadata, Position, SEARCH_BYTES_MAX, concat},
+    read_limit,
     resident::Resident,
     time_of_key,
 };
@@ -82,8 +83,10 @@ pub(super) fn scan_tree<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
     let mut cursor =
         (!is_empty).then(|| tree.scan(&Scan { from, to, prefix, times: range.times.clone(), direction }));
 
+    let mut cost = read_limit::SEEK_ROWS;
     let next = move || {
         let (key, value) = cursor.as_mut()?.next().unwrap_or_else(|error| error.raise())?;
+        read_limit::spend(std::mem::replace(&mut cost, 1));
         Some(map(key, value))
     };
     std::iter::from_fn(next).fuse()

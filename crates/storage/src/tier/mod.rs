@@ -26,6 +26,7 @@ mod memory_disk;
 mod merge;
 mod migration;
 mod read_ahead;
+mod read_limit;
 mod reader;
 mod resident;
 mod segment;
@@ -44,6 +45,7 @@ pub use history::History;
 pub use memory_disk::MemoryDisk;
 pub use migration::{DiskScan, ScanReason};
 pub use read_ahead::ReadAhead;
+pub use read_limit::{ReadLimit, SMALL_TABLE_ROWS};
 pub use reader::{RowStream, TableReader};
 
 pub(crate) use disk_rows::{DiskRows, Generation};

@@ -15,7 +15,7 @@ use tollgate_schema::{
 };
 use tollgate_storage::{
     Measure, RowCow, Store, Summands, Timeline, dynamic,
-    tier::{Direction, DiskError, MemoryDisk, SegmentCache},
+    tier::{Direction, DiskError, MemoryDisk, ReadLimit, SegmentCache},
 };
 
 const DDL: &str = "
@@ -253,6 +253,27 @@ fn flushes_build_a_new_index_in_steps_across_writes_and_restarts() {
     }
 
     assert!((3..10).contains(&steps), "{steps}");
+}
+
+#[test]
+fn only_transactions_are_limited_in_their_reads() {
+    let (mut store, mut flusher) = spilled_events(1);
+    insert(&mut store, EVENTS, "", 3000);
+    store = flusher.reload(&store);
+    alter(&mut store, "CREATE INDEX by_z ON events (n)");
+    let by_index = || store.index_range(EVENTS, 2, Unbounded, Unbounded).count();
+
+    let limit = ReadLimit::start(100);
+    let error = flusher.without_reads(|| DiskError::catch(by_index)).unwrap_err();
+    assert!(error.to_string().contains("is being built"), "{error}");
+    assert_eq!(store.stream_rows(EVENTS).take(50).count(), 50);
+    assert!(!limit.is_exceeded());
+
+    assert!(DiskError::catch(|| store.stream_rows(EVENTS).take(50).count()).is_err());
+    assert!(limit.is_exceeded());
+
+    drop(limit);
+    assert_eq!(by_index(), 2001);
 }
 
 #[test]

@@ -7,12 +7,14 @@ use crate::{
 };
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
+use tollgate_cluster::consensus::Consensus;
 use tollgate_procedures::{
     Abort,
     tasks::{RunShortTaskEverywhere, Task},
 };
 use tollgate_registry::schema_change::builds::{self, Builds};
-use tollgate_rules::runtime::backfill;
+use tollgate_rules::runtime::backfill::{self, BackfillError};
+use tollgate_schema::catalog::TableId;
 use tollgate_storage::Store;
 use tollgate_sys::clock;
 
@@ -21,6 +23,16 @@ const HOLD_MAX: Duration = Duration::from_millis(4);
 
 /// The number of rows between two checks of that time. Each row can take a disk read.
 const BATCH_ROWS: usize = 64;
+
+/// The outcome of a backfill transaction.
+pub enum Backfill {
+    /// More rows remain. The transaction blocked the partitions for this long.
+    Advanced(Duration),
+    /// No backfill can advance any further.
+    Idle,
+    /// The deployments that need this copy must fail.
+    Impossible { copy: TableId, reason: String },
+}
 
 /// A task that runs a closure and stores its result.
 struct Closure<F, T> {
@@ -38,7 +50,15 @@ impl<F: FnMut(&mut [&mut Store]) -> Result<T, Abort> + Send, T: Send> Task for C
 impl SchemaChanges {
     /// Returns the pending deployments and the state of their builds.
     pub async fn builds(&self) -> Result<Builds, CallError> {
-        self.transact(SystemCalls::essential(&self.router), |stores| Ok(Builds::read(stores))).await
+        let mut builds =
+            self.transact(SystemCalls::essential(&self.router), |stores| Ok(Builds::read(stores))).await?;
+        builds.is_follower_indexing = self.replication.read(Consensus::is_follower_indexing);
+        Ok(builds)
+    }
+
+    /// Transfers leadership to a member that has built all its indexes, if there is one.
+    pub fn hand_over_to_indexed(&self) {
+        self.replication.change(Consensus::hand_over_to_indexed);
     }
 
     /// Returns the `CREATE PACK` statement of a pack's pending deployment.
@@ -52,20 +72,24 @@ impl SchemaChanges {
         drop(self.change_lock.lock().await);
     }
 
-    /// Runs one short backfill transaction. Returns how long it blocked the partitions, or `None` if
-    /// no backfill can advance any further.
-    pub async fn backfill(&self) -> Result<Option<Duration>, CallError> {
+    /// Runs one short backfill transaction.
+    pub async fn backfill(&self) -> Result<Backfill, CallError> {
         let router = self.router.clone();
-        let work = move |stores: &mut [&mut Store]| -> Result<Option<Duration>, Abort> {
+        let work = move |stores: &mut [&mut Store]| -> Result<Backfill, Abort> {
             let started = clock::now();
             let registry = router.registry();
-            while backfill::step(registry.policies(), stores, BATCH_ROWS)? {
-                if started.elapsed() >= HOLD_MAX {
-                    return Ok(Some(started.elapsed()));
+            while started.elapsed() < HOLD_MAX {
+                match backfill::step(registry.policies(), stores, BATCH_ROWS) {
+                    Ok(true) => {}
+                    Ok(false) => return Ok(Backfill::Idle),
+                    Err(BackfillError::Impossible { copy, reason }) => {
+                        return Ok(Backfill::Impossible { copy, reason });
+                    }
+                    Err(BackfillError::Abort(abort)) => return Err(abort),
                 }
             }
 
-            Ok(None)
+            Ok(Backfill::Advanced(started.elapsed()))
         };
 
         self.transact(SystemCalls::new(&self.router), work).await

@@ -186,6 +186,12 @@ impl Snapshots {
                     Err(_) => state.measured_at = [None; 2],
                 }
             }
+
+            // A partition that has not answered may still be building an index.
+            let is_indexing = state.has_unbuilt_indexes();
+            if is_indexing || state.measured_at[1].is_some() {
+                self.source.replication.change(|consensus| consensus.set_indexing(is_indexing));
+            }
         }
 
         state.unflushed_bytes()
