@@ -37,6 +37,7 @@ struct State {
     operations: u64,
     crash_at: Option<u64>,
     fail_at: Option<u64>,
+    failure_kind: io::ErrorKind,
     crashed: bool,
     stays_readable: bool,
     capacity_bytes: u64,
@@ -75,6 +76,7 @@ impl FaultyDisk {
             operations: 0,
             crash_at: None,
             fail_at: None,
+            failure_kind: io::ErrorKind::Other,
             crashed: false,
             stays_readable: false,
             capacity_bytes: u64::MAX,
@@ -122,7 +124,14 @@ impl FaultyDisk {
     /// Schedules an I/O error for the given operation. As on Linux, a failed sync marks the dirty pages
     /// clean, so a later successful sync does not make them durable.
     pub fn fail_at(&self, operation: u64) {
-        self.state().fail_at = Some(operation);
+        self.fail_with(operation, io::ErrorKind::Other);
+    }
+
+    /// Like [`Self::fail_at`], with an error of the given kind.
+    pub fn fail_with(&self, operation: u64, kind: io::ErrorKind) {
+        let mut state = self.state();
+        state.fail_at = Some(operation);
+        state.failure_kind = kind;
     }
 
     /// Limits the total size of all files. A write that exceeds the limit is partially applied and fails with
@@ -187,7 +196,7 @@ impl State {
                 }
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
+            OperationOutcome::Failed => Err(io::Error::new(self.failure_kind, "simulated device failure")),
         }
     }
 
@@ -268,7 +277,7 @@ impl DiskFile for FaultyFile {
                 state.image.write(self.inode, offset, &bytes[..written]);
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
+            OperationOutcome::Failed => Err(io::Error::new(state.failure_kind, "simulated device failure")),
         }
     }
 
@@ -298,10 +307,10 @@ impl DiskFile for FaultyFile {
             }
             OperationOutcome::Failed => {
                 state.image.forget_unsynced(self.inode);
-                Err(io::Error::other(format!(
-                    "simulated device failure while syncing {}",
-                    self.path.display()
-                )))
+                Err(io::Error::new(
+                    state.failure_kind,
+                    format!("simulated device failure while syncing {}", self.path.display()),
+                ))
             }
         }
     }

@@ -259,11 +259,17 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         metadata.add_segment(segment.header.number, true);
     }
 
+    // The first record that no later one proves to be durable.
+    let mut unsynced = None;
     let tail = scan::scan(&segments, &mut |segment, record| {
         let position = record.location;
         let parts = format::decode_payload(&record.payload)
             .map_err(|reason| LogError::corrupt(&segment.path, position.offset, reason))?;
         let location = Location { segment: position.segment, offset: position.offset };
+        if position.sequence.checked_sub(1) == Some(position.synced) {
+            unsynced = Some(location);
+        }
+
         metadata.add_record(location, position.sequence, record.end());
 
         for part in &parts {
@@ -294,7 +300,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         file.recover(groups.0.get_mut(&group), metadata.last_sequence, report.torn.is_some())?;
         receipt = Some(file);
     }
-    reopen_segments(&*disk, &segments, tail.as_ref(), &index)?;
+    reopen_segments(&*disk, &segments, tail.as_ref(), unsynced, &index)?;
     drop(segments);
 
     let spares = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
@@ -320,6 +326,7 @@ fn reopen_segments(
     disk: &dyn Disk,
     segments: &[SegmentFile],
     tail: Option<&Tail>,
+    unsynced: Option<Location>,
     index: &LogIndex,
 ) -> Result<(), LogError> {
     for segment in segments {
@@ -333,6 +340,12 @@ fn reopen_segments(
             }
 
             // Recovered records count as durable, but a killed process may have left them in the page cache.
+            // After a failed sync they are marked clean there, so a sync alone would skip them.
+            if let Some(first) = unsynced.filter(|first| first.segment == number) {
+                let end = segment.bytes.len().min(tail.offset as usize);
+                let records = segment.bytes[first.offset as usize..end].to_vec();
+                file.write_at(first.offset, &records).map_err(LogError::io("write", &segment.path))?;
+            }
             file.sync().map_err(LogError::io("sync", &segment.path))?;
         }
 

@@ -452,9 +452,28 @@ impl SegmentPreallocator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faulty_disk::FaultyDisk;
+    use crate::faulty_disk::{CrashRetention, FaultyDisk};
     use std::path::Path;
     use tollgate_disk::Disk;
+
+    #[test]
+    fn restart_after_failed_sync_makes_the_recovered_records_durable() {
+        let config = LogConfig { spares_at_open: 0, durability: Durability::Async, ..LogConfig::default() };
+        let open =
+            |disk: FaultyDisk| crate::log::open(Arc::new(disk), Path::new("log"), config.clone()).unwrap();
+        let disk = FaultyDisk::new(1);
+
+        let mut writer = open(disk.clone()).writer;
+        for index in 1..=2 {
+            let part = GroupAppend::from_blocks(0, 1, index, vec![vec![7_u8; 2_000].into()]);
+            writer.append(&LogBatch { groups: vec![part] }).unwrap();
+        }
+        disk.fail_at(disk.operations() + 1);
+        writer.sync().unwrap_err();
+
+        assert_eq!(open(disk.clone()).take_group(0).last_index(), 2);
+        assert_eq!(open(disk.after_crash(CrashRetention::Durable, 1)).take_group(0).last_index(), 2);
+    }
 
     #[test]
     fn first_write_to_spare_page_is_zero_padded() {

@@ -59,7 +59,7 @@ impl Disk for RealDisk {
         // SAFETY: the mapping is sound as long as the bytes in use are neither modified nor truncated.
         // `RealDisk::lock` keeps other processes out of the data directory. Within this process, the contract
         // of `Disk::read` forbids writes to the mapped range:
-        // - The log never writes to or recycles a segment that it has mapped.
+        // - The log never changes or recycles a segment that it has mapped.
         // - The log truncates a segment only after the last byte that it has returned.
         // - Snapshot files are written once, under a temporary name.
         // - A removed file is truncated only when it is no longer mapped.
