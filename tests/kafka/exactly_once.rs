@@ -14,6 +14,7 @@ use tollgate_engine::{
     engine::Engine,
     failure::{FailedCall, Failure, FailureKind},
     ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter},
+    submission::Submission,
 };
 use tollgate_procedures::{
     Abort, MultiTx, Procedure, Tx,
@@ -87,6 +88,7 @@ struct Harness {
     engine: Engine,
     registry: Arc<Registry>,
     log: ManualLog,
+    log_budget: u64,
     now_us: i64,
 }
 
@@ -97,6 +99,7 @@ impl Harness {
             engine: engine::leading(&registry, PARTITIONS),
             registry,
             log: ManualLog::default(),
+            log_budget: u64::MAX,
             now_us: 1,
         }
     }
@@ -127,7 +130,14 @@ impl Harness {
         let sink = replies.clone();
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None };
-        self.engine.run(&[batch], self.now_us);
+        self.engine.submit(Submission::new(batch, &self.registry, &Ring::new(PARTITIONS), false));
+
+        let mut job = self.engine.new_job().with_log_budget(Arc::new(self.log_budget.into()));
+        while self.engine.assign(&mut job, true) {
+            job.run(self.now_us).expect("committed entries are valid");
+            self.engine.finish(&mut job);
+        }
+
         self.log.settle(&mut self.engine);
         replies.0.lock().expect("the lock is not poisoned").take().expect("the server responds")
     }
@@ -525,4 +535,24 @@ fn retried_batches_are_applied_exactly_once() {
         assert_eq!(actual, expected, "seed {seed}");
         assert!(retries > 100, "seed {seed}: {retries}");
     }
+}
+
+#[test]
+fn batch_beyond_the_log_budget_is_rolled_back_and_can_be_retried() {
+    let mut harness = Harness::new(registry());
+    let put = harness.registry.find("Put").expect("the procedure is registered");
+    let target = Target::Partition(0);
+    let ring = Ring::new(PARTITIONS);
+    let id = (0..100).find(|&id| ring.partition_of_int(id) == 0).expect("an ID in partition 0");
+    let records = vec![Record { id, partition: 0, fails: false }];
+    let sent = SentBatch { part: 0, producer: 1, epoch: 0, sequence: 0, records };
+
+    harness.log_budget = 1;
+    let outcome = harness.try_call(put, target, PayloadKind::Ingest, Harness::encode_part(target, &sent));
+    assert_eq!(outcome.unwrap_err().kind, FailureKind::NoSpace);
+    assert_eq!(harness.applied(0), 0);
+
+    harness.log_budget = u64::MAX;
+    assert_eq!(harness.feed(0, &sent), [NEW, 0, 0]);
+    assert_eq!(harness.applied(0), 1);
 }

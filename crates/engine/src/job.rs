@@ -120,7 +120,7 @@ pub struct Job {
     stopwatch: Option<Stopwatch>,
     /// If `None`, no call is treated as long.
     short_procedures: Option<Arc<ShortProcedures>>,
-    /// The bytes that large transactions, and deletions during a shortage, may still add to the log.
+    /// The bytes that transactions may still add to the log.
     log_budget: Option<Arc<AtomicU64>>,
     scope: Scope,
     /// A stack with one savepoint per partition for the call, and another for an ingest record.

@@ -20,7 +20,7 @@ use std::{
 use tollgate_cluster::planted_bug::PlantedBug;
 use tollgate_procedures::{
     Abort, MultiTx, PartitionSet, Results, Tx, interrupt::Interrupted, partitions::NeedsPartitions,
-    procedure::Code, transaction::Decision,
+    procedure::Code, system_call::SystemCall, tasks::RunShortTaskEverywhere, transaction::Decision,
 };
 use tollgate_rules::runtime::orphans;
 use tollgate_rules::runtime::shared_lists;
@@ -107,18 +107,25 @@ impl Job {
         Ok(CallOutcome::Committed(decision))
     }
 
-    /// Returns whether the log has space for a transaction. Admission control covers small ones, except
-    /// for the deletions that it admits during a shortage.
+    /// Returns whether the log has space for a transaction. While the budget is ample, small ones only read
+    /// it, because it is recomputed as the log grows.
     #[inline]
     fn spend_log_budget(&self, request: &Request<'_>, bytes: u64) -> bool {
         const SMALL_BYTES_MAX: u64 = 256 << 10;
+        const SCHEMA_BYTES_PER_PARTITION: u64 = 64 << 10;
 
-        let is_exempt = bytes <= SMALL_BYTES_MAX && !request.batch.allows_only_deletes(request.registered)
-            || request.call.payload_kind == PayloadKind::Ingest;
-        is_exempt
-            || self.log_budget.as_ref().is_none_or(|budget| {
-                budget.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
-            })
+        let Some(budget) = &self.log_budget else { return true };
+        if bytes <= SMALL_BYTES_MAX
+            && budget.load(Relaxed) > SMALL_BYTES_MAX
+            && request.batch.shortage.is_none()
+        {
+            return true;
+        }
+
+        // Schema changes are the way out of a full disk, so they may use the rest of its reserve.
+        budget.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+            || request.registered.procedure.name == RunShortTaskEverywhere::NAME
+                && bytes <= SMALL_BYTES_MAX + SCHEMA_BYTES_PER_PARTITION * request.scope.ids.len() as u64
     }
 
     /// Rolls a call back, and queues its failure unless it will be restarted.
