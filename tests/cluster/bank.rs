@@ -188,14 +188,9 @@ fn strictly_serializable_under_disk_and_clock_faults() {
             cluster.wait_for_successor(leader);
             wait_for_writes();
 
-            let node = &mut cluster.nodes[leader];
+            let node = &cluster.nodes[leader];
             if fault == Fault::FullDisk {
-                assert!(
-                    !node.wait_for_exit().success() && node.log().contains("No space left"),
-                    "{}",
-                    node.log()
-                );
-                node.restart();
+                node.wait_for_log("stalled until this condition ends: No space left");
             }
 
             faults::set(node, Fault::None);

@@ -54,10 +54,10 @@ pub struct Heartbeat {
     pub is_applying: bool,
     /// Whether one of its components is stalled, so that calls would hang.
     pub is_blocked: bool,
-    /// Whether its disk is nearly full.
-    pub is_disk_critical: bool,
     /// Whether it is building an index on disk.
     pub is_indexing: bool,
+    /// If its disk is nearly full, the size of the entries that it still has space for.
+    pub log_budget_bytes: Option<u64>,
     /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).

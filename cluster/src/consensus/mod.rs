@@ -321,6 +321,7 @@ impl Consensus {
             Frame::Raft(message) if message.asserts_leadership() && has_timed_out => {}
             // Appends would accumulate in memory while the log is stalled. The leader resends them.
             Frame::Raft(message) if message.is_append() && self.is_stalled(Component::Log) => {}
+            Frame::Raft(message) if message.is_append() && self.is_replication_paused() => {}
             Frame::Raft(message) => self.step(message)?,
         }
 
@@ -402,8 +403,8 @@ impl Consensus {
             is_receiving: self.snapshots.is_receiving(),
             is_applying: self.is_applying || self.is_blocked() || self.has_failed_partition(),
             is_blocked: self.is_blocked(),
-            is_disk_critical: self.storage.is_disk_critical,
             is_indexing: self.storage.is_indexing,
+            log_budget_bytes: self.storage.log_budget_bytes,
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,

@@ -13,6 +13,8 @@ use crate::replica::{RaftMessage, Replica};
 const OFFER_RETRY_TICKS: u64 = 1_000 / TICK_MS;
 /// After this many failed offers, the snapshot files may be corrupt, so new ones are requested.
 const OFFERS_PER_SNAPSHOT: u64 = 5;
+/// The same for a member that is low on space, which a newer snapshot helps only if the data has shrunk.
+const OFFERS_PER_SNAPSHOT_IF_FULL: u64 = 60;
 /// Maximum log growth while compaction is deferred for a follower that is catching up.
 const RETAINED_FOR_FOLLOWER_BYTES_MAX: u64 = 2 << 30;
 
@@ -109,7 +111,11 @@ impl Consensus {
         // A stalled follower must not keep this node from freeing disk space.
         let is_low = self.ineligibility() == Some(Ineligibility::Space);
         let is_stalled = |member: u64| self.peers[&member].heartbeat.progress_problem().is_some();
-        let is_awaited = |member: u64| self.is_alive(member) && !(is_low && is_stalled(member));
+        // A full follower needs the result of a deletion, and has no space for the entries that precede it.
+        let is_full = |member: u64| self.peers[&member].heartbeat.log_budget_bytes.is_some();
+        let is_paused = |member: u64| is_full(member) && self.full_quorum_member().is_none();
+        let is_awaited =
+            |member: u64| self.is_alive(member) && !is_paused(member) && !(is_low && is_stalled(member));
         let is_needed =
             self.replica.peers().iter().any(|peer| peer.matched < index && is_awaited(peer.member));
         if is_needed && self.replica.appended_bytes() - since_bytes < RETAINED_FOR_FOLLOWER_BYTES_MAX {
@@ -164,12 +170,21 @@ impl Consensus {
     pub(super) fn tick_offers(&mut self) {
         for progress in self.replica.peers() {
             let Some(peer) = self.peers.get_mut(&progress.member) else { continue };
+
+            // A full follower ignores entries instead of rejecting them, so Raft would not offer a snapshot.
+            if peer.heartbeat.log_budget_bytes.is_some() && progress.matched < self.replica.start_index() {
+                self.replica.report_unreachable(progress.member);
+            }
+
             let is_idle = progress.awaits_snapshot && !peer.heartbeat.is_receiving;
             peer.idle_offer_ticks = if is_idle { peer.idle_offer_ticks + 1 } else { 0 };
             if peer.idle_offer_ticks >= OFFER_RETRY_TICKS {
                 peer.idle_offer_ticks = 0;
                 peer.failed_offers += 1;
-                self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
+
+                let is_full = peer.heartbeat.impediment == Some(Ineligibility::Space);
+                let offers = if is_full { OFFERS_PER_SNAPSHOT_IF_FULL } else { OFFERS_PER_SNAPSHOT };
+                self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(offers);
 
                 // Raft sends the peer nothing more until it learns the outcome. A failure makes it offer
                 // again.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Consensus;
+use super::{Consensus, Ineligibility};
 use crate::log::Position;
 
 /// The condition of a member's partitions. Its log is separate, so it always votes and stores entries.
@@ -20,8 +20,8 @@ pub enum Integrity {
 #[derive(Default)]
 pub(super) struct StorageState {
     pub(super) integrity: Integrity,
-    pub(super) is_disk_critical: bool,
     pub(super) is_indexing: bool,
+    pub(super) log_budget_bytes: Option<u64>,
     pub(super) is_log_pinned: bool,
 }
 
@@ -48,19 +48,59 @@ impl Consensus {
         })
     }
 
-    /// Records whether more log entries could leave this member unable to free disk space.
-    pub fn set_disk_critical(&mut self, is_critical: bool) {
-        self.storage.is_disk_critical = is_critical;
+    /// Records how many bytes this member can still log if its disk is nearly full, and otherwise `None`.
+    pub fn set_log_budget(&mut self, bytes: Option<u64>) {
+        const WARNING: &str = "its disk is nearly full, so it stores entries only if the quorum needs it; \
+                               shorten a TTL, delete rows or enlarge the disk";
+
+        self.storage.log_budget_bytes = bytes;
+        self.set_warning("disk", bytes.and(Some(WARNING)).filter(|_| !self.replica.is_leader()));
     }
 
-    /// Returns the name of a peer whose disk is nearly full, if there is no quorum without such peers. Writes
-    /// must then stop, so that a change that frees space can still commit.
-    pub fn full_quorum_member(&self) -> Option<String> {
+    /// Returns the name and log budget of a peer whose disk is nearly full, if there is no quorum without
+    /// such peers. Writes must then stop, so that a change that frees space can still commit.
+    pub fn full_quorum_member(&self) -> Option<(String, u64)> {
         let voters = &self.replica.members().voters;
-        let is_full = |voter: &u64| self.peers.get(voter).is_some_and(|peer| peer.heartbeat.is_disk_critical);
-        let (full, others): (Vec<u64>, Vec<u64>) =
-            voters.iter().copied().filter(|&voter| self.is_alive(voter)).partition(is_full);
-        full.first().filter(|_| others.len() <= voters.len() / 2).map(|&voter| self.name_of(voter))
+        let budget = |voter: u64| self.peers.get(&voter)?.heartbeat.log_budget_bytes;
+
+        let mut live: Vec<u64> = voters.iter().copied().filter(|&voter| self.is_alive(voter)).collect();
+        live.sort_by_key(|&voter| std::cmp::Reverse(budget(voter).unwrap_or(u64::MAX)));
+
+        let last_needed = *live.get(voters.len() / 2)?;
+        Some((self.name_of(last_needed), budget(last_needed)?))
+    }
+
+    /// Returns whether this member leads, and a follower is nearly full.
+    pub fn has_full_follower(&self) -> bool {
+        self.replica.is_leader()
+            && self
+                .peers
+                .values()
+                .any(|peer| peer.is_alive(self.ticks) && peer.heartbeat.log_budget_bytes.is_some())
+    }
+
+    /// Returns whether this member ignores new entries to save its remaining disk space. It does so only
+    /// while the others commit without it.
+    pub(super) fn is_replication_paused(&self) -> bool {
+        if self.storage.log_budget_bytes.is_none() {
+            return false;
+        }
+
+        let voters = &self.replica.members().voters;
+        let others = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
+            peer.is_alive(self.ticks)
+                && peer.heartbeat.log_budget_bytes.is_none()
+                && peer.heartbeat.impediment != Some(Ineligibility::Disk)
+                && !peer.heartbeat.is_receiving
+        });
+
+        // A leader that cannot commit, for whatever reason, ends its epoch and lists no members.
+        others.clone().any(|peer| !peer.heartbeat.members.is_empty()) && others.count() > voters.len() / 2
+    }
+
+    /// Returns whether this member's partitions are about to be replaced, and a quorum has intact copies.
+    pub fn may_discard_partitions(&self) -> bool {
+        self.snapshots.is_receiving() && self.has_healthy_quorum_of_followers()
     }
 
     /// Suspends or resumes the compaction of the log.

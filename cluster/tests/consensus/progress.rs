@@ -219,7 +219,7 @@ fn member_with_the_best_integrity_leads() {
 fn full_followers_matter_only_if_the_quorum_needs_them() {
     let mut nodes = Nodes::three();
     for follower in [1, 2] {
-        nodes.0[follower].consensus.set_disk_critical(true);
+        nodes.0[follower].consensus.set_log_budget(Some(100));
         nodes.load(1);
         assert_eq!(nodes.0[0].consensus.full_quorum_member().is_some(), follower == 2);
     }
@@ -241,4 +241,27 @@ fn leader_without_an_index_hands_over_to_a_member_that_has_it() {
         nodes.load(2);
         assert!(nodes.0[leader].consensus.leader_epoch().is_some());
     }
+}
+
+#[test]
+fn full_follower_stores_only_snapshots_until_the_quorum_needs_it() {
+    let committed = |node: &Node| node.consensus.committed_and_last_index().0;
+    let mut nodes = Nodes::three();
+    let before = committed(&nodes.0[2]);
+
+    nodes.0[2].consensus.set_log_budget(Some(100));
+    nodes.load(2);
+    assert_eq!(committed(&nodes.0[2]), before);
+    assert_eq!(nodes.0[0].consensus.view().members[2].warnings.len(), 1);
+
+    let snapshot_index = committed(&nodes.0[0]);
+    nodes.0[0].consensus.record_snapshots(snapshot_index, Some(snapshot_index));
+    nodes.load(2);
+    assert_eq!(committed(&nodes.0[2]), snapshot_index);
+
+    let leader_index = committed(&nodes.0[0]);
+    nodes.0[1].is_isolated = true;
+    nodes.load(3);
+    assert!(committed(&nodes.0[2]) > leader_index);
+    assert_eq!(nodes.0[0].consensus.full_quorum_member(), Some(("c".to_owned(), 100)));
 }

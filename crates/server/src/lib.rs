@@ -655,10 +655,13 @@ async fn run_maintenance(
     loop {
         let is_tick = tokio::select! {
             _ = ticker.tick() => true,
-            () = space.consumed.notified(), if core.router.writes_refused().is_none() => false,
+            () = space.consumed.notified() => false,
         };
-        if is_tick || space.available_bytes() == 0 {
-            check_usage(&core, &space, process.usage(), &mut buffers);
+        let full_peer = update_log_budget(&core, &space);
+        if is_tick
+            || core.router.writes_refused().is_none() && (full_peer.is_some() || space.available_bytes() == 0)
+        {
+            check_usage(&core, &space, full_peer, process.usage(), &mut buffers);
         }
         if !is_tick {
             continue;
@@ -674,8 +677,28 @@ async fn run_maintenance(
     }
 }
 
+/// Limits the log to what this node and a quorum have space for. Returns the name of a nearly full peer that
+/// the quorum needs.
+fn update_log_budget(core: &Core, space: &DiskSpace) -> Option<String> {
+    let bytes = space.log_budget_bytes();
+    let is_critical = space.is_critical();
+    let (full_peer, peer_bytes) = core.replication.change(|consensus| {
+        consensus.set_log_budget(is_critical.then_some(bytes));
+        consensus.full_quorum_member().unzip()
+    });
+
+    core.executors.set_log_budget(bytes.min(peer_bytes.unwrap_or(u64::MAX)));
+    full_peer
+}
+
 /// Compares memory and disk usage with the limits and enables or disables writes accordingly.
-fn check_usage(core: &Core, space: &DiskSpace, usage: usage::Usage, buffers: &mut usage::WriteBuffers) {
+fn check_usage(
+    core: &Core,
+    space: &DiskSpace,
+    full_peer: Option<String>,
+    usage: usage::Usage,
+    buffers: &mut usage::WriteBuffers,
+) {
     let limits = &core.config.limits;
     let before = core.router.writes_refused();
     let limit = usage::memory_max(usage, limits.memory_bytes);
@@ -690,15 +713,11 @@ fn check_usage(core: &Core, space: &DiskSpace, usage: usage::Usage, buffers: &mu
     let reclaimable = (tier.unflushed_bytes + tier.cache_bytes).saturating_sub(limit / 10);
     let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
 
-    let reason =
-        |limit| usage::write_rejection_reason(usage, limit, space.free_bytes_min(), before.is_some());
+    let (disk_free_bytes, disk_bytes_min) = space.free_and_minimum_bytes();
+    let usage = usage::Usage { disk_free_bytes, ..usage };
+    let reason = |limit| usage::write_rejection_reason(usage, limit, disk_bytes_min, before.is_some());
     let rejection = reason(limit + excess_max).and_then(|_| reason(limit));
 
-    core.executors.set_log_budget(space.log_budget_bytes());
-    let full_peer = core.replication.change(|consensus| {
-        consensus.set_disk_critical(usage.disk_free_bytes < space.critical_bytes());
-        consensus.full_quorum_member()
-    });
     let rejection = rejection.or_else(|| {
         full_peer.map(|name| format!("disk: node {name} is nearly full, and the quorum needs it"))
     });

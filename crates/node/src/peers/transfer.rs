@@ -24,7 +24,7 @@ use tokio::{
     time::{sleep_until, timeout},
 };
 use tollgate_cluster::snapshot;
-use tollgate_disk::{DataFile, DiskFile};
+use tollgate_disk::{DataFile, DiskFile, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::clock;
 
@@ -37,6 +37,18 @@ const PART_SUFFIX: &str = ".part";
 #[derive(Serialize, Deserialize)]
 struct FileOffer {
     name: String,
+    bytes: u64,
+    /// The total size of the data files that the snapshot lists.
+    data_bytes: u64,
+}
+
+/// The error for a partition that does not fit on this node's disk.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the disk has no space for {bytes} bytes of partition {partition}; shorten a TTL or enlarge the disk"
+)]
+pub(super) struct NoSpace {
+    partition: PartitionId,
     bytes: u64,
 }
 
@@ -63,7 +75,8 @@ impl Transfers {
             let data_files = snapshot::read_header(&*file)?.files;
             // Data files are opened later, so leases must keep them from being collected.
             let leases: Vec<_> = data_files.iter().map(|file| snapshots.tier.files.lease(file.id)).collect();
-            Ok((FileOffer { name, bytes: file.len()? }, file, data_files, leases))
+            let data_bytes = data_files.iter().map(|file| file.bytes).sum();
+            Ok((FileOffer { name, bytes: file.len()?, data_bytes }, file, data_files, leases))
         };
 
         let (offer, file, data_files, _leases) = spawn_blocking(open).await??;
@@ -125,8 +138,15 @@ impl Transfers {
         in_use: Option<PathBuf>,
         mut link: Link,
     ) -> Result<Download> {
-        let FileOffer { name, bytes } = timeout(RECEIVE_TIMEOUT, link.receive_json()).await??;
+        let FileOffer { name, bytes, data_bytes } = timeout(RECEIVE_TIMEOUT, link.receive_json()).await??;
         ensure!(snapshot::parse_file_name(&name).is_some(), "invalid snapshot file name {name:?}");
+
+        // A partial download would only keep the disk full.
+        let snapshots = self.snapshots.clone();
+        let local_bytes = spawn_blocking(move || partition_bytes(&snapshots, partition)).await??;
+        let bytes_max = self.snapshots.tier.space.download_bytes_max(local_bytes);
+        ensure!(bytes + data_bytes <= bytes_max, NoSpace { partition, bytes: bytes + data_bytes });
+        self.make_space(partition, bytes, Vec::new()).await?;
 
         // Files with the same name on different members hold the same rows but different bytes, so resume
         // only from the same member.
@@ -166,7 +186,7 @@ impl Transfers {
         // No local snapshot lists these files yet, so they would otherwise count as garbage.
         tier.expect_files(partition, &listed);
 
-        self.require_space(partition, listed.clone()).await?;
+        self.make_space(partition, 0, listed.clone()).await?;
 
         let mut fetched = 0;
         for &file in &listed {
@@ -182,20 +202,22 @@ impl Transfers {
         Ok(link.send_json(&None::<u64>).await?)
     }
 
-    /// Fails unless all missing files fit. A partial download would only keep the disk full.
-    async fn require_space(&self, partition: PartitionId, mut files: Vec<DataFile>) -> Result<()> {
-        let tier = self.snapshots.tier.clone();
-        let check = move || {
-            files.retain(|file| !tier.files.path(partition.into(), file.id).exists());
-            let bytes: u64 = files.iter().map(|file| file.bytes).sum();
-            ensure!(
-                bytes <= tier.space.download_bytes_max(),
-                "the disk has no space for {bytes} bytes of data files; enlarge it, or restart this node with \
-                 an empty data directory if the other members are intact"
-            );
-            Ok(())
-        };
-        spawn_blocking(check).await?
+    /// Ensures that a snapshot file and the missing data `files` fit, if necessary in place of local ones.
+    async fn make_space(&self, partition: PartitionId, file_bytes: u64, files: Vec<DataFile>) -> Result<()> {
+        let tier = &self.snapshots.tier;
+        let sizes =
+            Vec::from_iter(files.iter().map(|file| (tier.files.path(partition.into(), file.id), file.bytes)));
+        let measure =
+            move || sizes.iter().map(|(path, bytes)| bytes.saturating_sub(length(path))).sum::<u64>();
+        let bytes = file_bytes + spawn_blocking(measure).await?;
+        if bytes <= tier.space.free_bytes() {
+            return Ok(());
+        }
+
+        let discarded = self.call_snapshot_thread(|reply| Request::Discard(partition, files, reply)).await?;
+        discarded.context(NoSpace { partition, bytes })?;
+        ensure!(bytes <= tier.space.free_bytes(), NoSpace { partition, bytes });
+        Ok(())
     }
 
     /// Returns whether the file had to be downloaded.
@@ -264,6 +286,21 @@ impl Transfers {
     }
 }
 
+fn length(path: &Path) -> u64 {
+    path.metadata().map_or(0, |metadata| metadata.len())
+}
+
+/// Returns the total size of a partition's snapshots and data files.
+fn partition_bytes(snapshots: &SnapshotDirectory, partition: PartitionId) -> io::Result<u64> {
+    let mut names = snapshots.disk.list(&snapshots.path)?;
+    names.retain(|name| {
+        let parsed = parse_data_file_name(name).or_else(|| snapshot::parse_file_name(name));
+        parsed.is_some_and(|(group, _)| group == u32::from(partition))
+    });
+
+    Ok(names.iter().map(|name| length(&snapshots.path.join(name))).sum())
+}
+
 /// Writes the next chunks from `link` to a range of `file`, and syncs it.
 async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Link) -> Result<()> {
     let mut offset = range.start;
@@ -271,8 +308,13 @@ async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Li
         let file = file.clone();
         let chunk = timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??;
         let end = offset + chunk.len() as u64;
-        // A single large sync at the end would stall WAL writes.
-        spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;
+        let write = move || {
+            file.write_at(offset, &chunk)?;
+            // A single large sync at the end would stall WAL writes. After a failed sync the chunk is
+            // readable but not durable, so the next attempt must not find it.
+            file.sync().or_else(|error| file.set_len(offset).and(Err(error)))
+        };
+        spawn_blocking(write).await??;
         offset = end;
     }
 

@@ -13,7 +13,7 @@ use super::{
     relay::{self, IncomingRelay},
     roster::Roster,
     send_queue::{SendQueue, SendQueues},
-    transfer::{Download, Transfers},
+    transfer::{Download, NoSpace, Transfers},
 };
 use crate::{
     ports::listeners,
@@ -383,6 +383,7 @@ impl Transport {
         };
 
         let mut last: Option<Download> = None;
+        let mut outcome = Ok(());
         for partition in self.transfers.partitions_behind(offer.index).await? {
             let in_use = last.as_ref().map(|last| last.path.clone());
             let receive = async {
@@ -392,10 +393,17 @@ impl Transport {
             // `try_join!` would abandon an adoption that the snapshot thread is still performing.
             let (adopted, next) = tokio::join!(adopt(last), receive);
             adopted?;
-            last = Some(next?);
+            last = match next {
+                // A later partition may have shrunk, and free the space that this one needs.
+                Err(error) if error.is::<NoSpace>() => {
+                    outcome = Err(error);
+                    None
+                }
+                next => Some(next?),
+            };
         }
 
-        adopt(last).await
+        adopt(last).await.and(outcome)
     }
 
     /// Polls the seeds for current peer addresses: every second while a node is missing, and every 30 seconds

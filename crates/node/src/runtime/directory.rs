@@ -355,14 +355,11 @@ impl DataDirectory {
 
     /// Records that the WAL exists. From now on, a missing WAL is an error.
     pub fn mark_log_started(&self) -> Result<()> {
-        let context = || self.path.display().to_string();
-        if let Err(error) = fs::remove_file(self.path.join(NEW))
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            return Err(error).with_context(context);
-        }
-
-        sync_directory(&self.path).with_context(context)
+        let removed = match fs::remove_file(self.path.join(NEW)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            removed => removed,
+        };
+        removed.and_then(|()| sync_directory(&self.path)).with_context(|| self.path.display().to_string())
     }
 
     pub fn log(&self) -> PathBuf {

@@ -1,15 +1,18 @@
 //! The budget of disk space, and the handling of a full disk.
 //!
 //! Space is freed only by logging a change and then taking a snapshot, and both need space themselves. The
-//! node therefore rejects writes while the next snapshot still fits. If another program fills the disk, the
-//! node's writes draw on a preallocated *reserve* file. Once that is exhausted, snapshots fail and the WAL
-//! waits, which the rest of the node treats like any stalled disk.
+//! node therefore rejects writes while the next snapshot still fits, and then adds that space to a
+//! preallocated *reserve*, where no other program can take it. On a full disk, the node's writes draw on the
+//! reserve. If it runs out, snapshots fail and the WAL waits, like on any stalled disk.
+
+mod volume;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
-    io,
-    path::{Path, PathBuf},
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -19,8 +22,7 @@ use std::{
 use tokio::sync::Notify;
 use tollgate_disk::{Disk, DiskFile, RealDisk};
 use tollgate_sys::usage;
-
-const RESERVE_FILE: &str = "reserve";
+use volume::Volume;
 
 /// Cap on the reserve, which is otherwise a quarter of `limits.disk_free_bytes`.
 const RESERVE_BYTES_MAX: u64 = 16 << 20;
@@ -33,13 +35,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The space budget of a data directory.
 pub struct DiskSpace {
-    disk: Arc<dyn Disk>,
-    directory: PathBuf,
+    /// The volumes of the snapshots and of the WAL, which are usually the same.
+    data: Arc<Volume>,
+    log: Arc<Volume>,
     /// The value of `limits.disk_free_bytes`.
     limit_bytes: u64,
     /// An estimate of the space that the next snapshot needs.
     snapshot_bytes: AtomicU64,
-    reserve: Mutex<Option<Arc<dyn DiskFile>>>,
     /// Bytes written since `consumed` was last signaled.
     written_bytes: AtomicU64,
     /// Signaled when free space may have fallen too far to wait for the next periodic check.
@@ -51,7 +53,7 @@ pub struct DiskSpace {
 pub enum Writer {
     /// May use the whole reserve, and then waits. It also waits for file descriptors.
     Log,
-    /// May use half of the reserve, and then fails.
+    /// Fails once the reserve is down to half of its normal size.
     Background,
 }
 
@@ -63,14 +65,32 @@ impl Default for DiskSpace {
 }
 
 impl DiskSpace {
-    /// Creates a budget without accessing the disk. `limit_bytes` is the value of `limits.disk_free_bytes`.
+    /// Creates the budget of a data directory. `limit_bytes` is the value of `limits.disk_free_bytes`.
     pub fn new(directory: &Path, limit_bytes: u64) -> DiskSpace {
+        let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+        let [data, log] = ["snapshots", "log"].map(|name| {
+            let path = directory.join(name);
+            if device(&path).is_some() && device(&path) != device(directory) {
+                path
+            } else {
+                directory.into()
+            }
+        });
+
+        let separate_log = (device(&log) != device(&data)).then_some(log.as_path());
+        DiskSpace::on_disk(Arc::new(RealDisk), &data, separate_log, limit_bytes)
+    }
+
+    fn on_disk(disk: Arc<dyn Disk>, data: &Path, separate_log: Option<&Path>, limit_bytes: u64) -> DiskSpace {
+        let reserve_bytes = RESERVE_BYTES_MAX.min(limit_bytes / 4);
+        let data = Arc::new(Volume::new(disk.clone(), data, reserve_bytes));
+        let log = separate_log.map(|log| Arc::new(Volume::new(disk, log, reserve_bytes)));
+
         DiskSpace {
-            disk: Arc::new(RealDisk),
-            directory: directory.into(),
+            log: log.unwrap_or_else(|| data.clone()),
+            data,
             limit_bytes,
             snapshot_bytes: 0.into(),
-            reserve: Mutex::default(),
             written_bytes: 0.into(),
             consumed: Notify::new(),
         }
@@ -78,32 +98,64 @@ impl DiskSpace {
 
     /// Returns the file system for a writer.
     pub fn disk(self: &Arc<Self>, writer: Writer) -> Arc<dyn Disk> {
-        Arc::new(BudgetedDisk { space: self.clone(), writer })
+        let volume = if writer == Writer::Log { &self.log } else { &self.data };
+        Arc::new(BudgetedDisk { space: self.clone(), volume: volume.clone(), writer })
     }
 
     pub(super) fn set_snapshot_bytes(&self, bytes: u64) {
         self.snapshot_bytes.store(bytes, Relaxed);
     }
 
-    /// Returns the free space below which the node rejects writes.
+    /// Returns the free space for snapshots below which the node rejects writes.
     pub fn free_bytes_min(&self) -> u64 {
         self.limit_bytes.max(self.critical_bytes())
     }
 
     /// Returns the free space below which further log entries could make the next snapshot impossible.
-    pub fn critical_bytes(&self) -> u64 {
+    fn critical_bytes(&self) -> u64 {
         if self.limit_bytes == 0 { 0 } else { self.snapshot_bytes.load(Relaxed) + self.limit_bytes / 2 }
     }
 
     /// Returns the free space at which even a compaction that frees space stops. Its input is released only
     /// by the next snapshot, so that must still fit.
     pub(super) fn floor_bytes(&self) -> u64 {
-        self.snapshot_bytes.load(Relaxed) + self.reserve_bytes() / 4
+        self.snapshot_bytes.load(Relaxed) + self.data.base_bytes / 4
+    }
+
+    /// Returns how much the node can write before either volume is down to its given minimum.
+    fn bytes_above(&self, data_bytes_min: u64, log_bytes_min: u64) -> u64 {
+        let data_bytes = self.data.free_bytes().saturating_sub(data_bytes_min);
+        data_bytes.min(self.log.free_bytes().saturating_sub(log_bytes_min))
+    }
+
+    /// Returns the free space and the minimum of the WAL's volume if only that is low, and otherwise those of
+    /// the snapshots' volume.
+    pub fn free_and_minimum_bytes(&self) -> (u64, u64) {
+        let data_bytes = self.data.free_bytes();
+        let log_bytes = self.log.free_bytes();
+        if data_bytes >= self.free_bytes_min() && log_bytes < usage::disk_resume_bytes(self.limit_bytes) {
+            return (log_bytes, self.limit_bytes);
+        }
+
+        (data_bytes, self.free_bytes_min())
     }
 
     /// Returns the space that can be used without making the node reject writes.
     pub fn available_bytes(&self) -> u64 {
-        self.free_bytes().saturating_sub(usage::disk_resume_bytes(self.free_bytes_min()))
+        self.bytes_above(
+            usage::disk_resume_bytes(self.free_bytes_min()),
+            usage::disk_resume_bytes(self.limit_bytes),
+        )
+    }
+
+    /// Returns the space that can be used before the node [is critical](Self::is_critical).
+    pub(super) fn headroom_bytes(&self) -> u64 {
+        self.bytes_above(self.critical_bytes(), self.limit_bytes / 2)
+    }
+
+    /// Returns whether further log entries could leave the node unable to free space.
+    pub fn is_critical(&self) -> bool {
+        self.limit_bytes > 0 && self.headroom_bytes() == 0
     }
 
     /// Returns how much may be logged before the next check, such that a snapshot still fits afterward.
@@ -114,61 +166,33 @@ impl DiskSpace {
         if self.limit_bytes == 0 {
             return u64::MAX;
         }
+        if self.log.is_depleted() {
+            return 0;
+        }
 
         // One third each is for the log, for the snapshot, and for entries that are not yet written.
-        (self.free_bytes().saturating_sub(self.floor_bytes()) / 3).max(BYTES_MIN)
+        (self.bytes_above(self.floor_bytes(), 0) / 3).max(BYTES_MIN)
     }
 
-    /// Returns the space for a download that replaces existing files, and so may briefly exceed the limit.
-    pub(crate) fn download_bytes_max(&self) -> u64 {
-        self.free_bytes().saturating_sub(self.floor_bytes())
+    /// Returns the maximum size of a download that replaces `replaced_bytes` of local files. On a full disk,
+    /// it must be clearly smaller than those, or the node would fall behind again at once.
+    pub(crate) fn download_bytes_max(&self, replaced_bytes: u64) -> u64 {
+        self.free_bytes().saturating_sub(self.floor_bytes()).saturating_add(replaced_bytes / 8 * 7)
     }
 
-    pub(super) fn free_bytes(&self) -> u64 {
-        usage::disk_free_bytes(&self.directory)
+    /// Returns the free space for snapshots and data files.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.data.free_bytes()
     }
 
-    fn reserve_bytes(&self) -> u64 {
-        RESERVE_BYTES_MAX.min(self.limit_bytes / 4)
-    }
-
-    /// Opens the reserve, and restores its size as far as the free space allows.
+    /// Opens the reserves, and restores their size as far as the free space allows.
     pub fn refill_reserve(&self) {
-        if let Err(error) = self.try_refill_reserve() {
-            tracing::debug!("cannot refill the reserve of disk space: {error}");
+        let is_low = self.available_bytes() == 0;
+        self.data.refill(if is_low { self.snapshot_bytes.load(Relaxed) } else { 0 });
+
+        if !Arc::ptr_eq(&self.data, &self.log) {
+            self.log.refill(0);
         }
-    }
-
-    fn try_refill_reserve(&self) -> io::Result<()> {
-        let mut reserve = self.reserve.lock();
-        if reserve.is_none() && self.reserve_bytes() > 0 {
-            let path = self.directory.join(RESERVE_FILE);
-            *reserve = Some(match self.disk.open(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&path)?,
-                opened => opened?,
-            });
-        }
-
-        let Some(file) = &*reserve else { return Ok(()) };
-        let bytes = file.len()?;
-        let growth_bytes = self.reserve_bytes().saturating_sub(bytes).min(self.free_bytes() / 2);
-        if growth_bytes >= STEP_BYTES {
-            file.allocate(bytes, growth_bytes)?;
-            file.set_len(bytes + growth_bytes)?;
-        }
-
-        Ok(())
-    }
-
-    /// Shrinks the reserve by one step. Returns `false` if the writer has used up its share.
-    fn release(&self, writer: Writer) -> bool {
-        self.consumed.notify_one();
-
-        let bytes_min = if writer == Writer::Log { 0 } else { self.reserve_bytes() / 2 };
-        self.reserve.lock().as_ref().is_some_and(|file| {
-            let bytes = file.len().unwrap_or(0);
-            bytes > bytes_min && file.set_len(bytes.saturating_sub(STEP_BYTES)).is_ok()
-        })
     }
 
     fn count_write(&self, writer: Writer, bytes: u64) {
@@ -193,11 +217,11 @@ fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// A file system that repeats the operations that fail for lack of resources. It never repeats a sync,
-/// because the kernel may have dropped the data and would then report success (invariant 14).
+/// A file system that repeats the operations that fail for lack of resources.
 #[derive(Clone)]
 struct BudgetedDisk {
     space: Arc<DiskSpace>,
+    volume: Arc<Volume>,
     writer: Writer,
 }
 
@@ -213,8 +237,12 @@ impl BudgetedDisk {
                 Err(error) if is_retryable(&error) => error,
                 outcome => return outcome,
             };
-            if is_full(&error) && self.space.release(self.writer) {
-                continue;
+            if is_full(&error) {
+                let has_released = self.volume.release_space(self.writer);
+                self.space.consumed.notify_one();
+                if has_released {
+                    continue;
+                }
             }
             if self.writer != Writer::Log {
                 return Err(error);
@@ -229,43 +257,58 @@ impl BudgetedDisk {
     }
 
     fn wrap(&self, file: Arc<dyn DiskFile>) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(BudgetedFile { disk: self.clone(), allocated_bytes: file.len()?.into(), file }))
+        Ok(Arc::new(BudgetedFile {
+            disk: self.clone(),
+            allocated_bytes: file.len()?.into(),
+            file,
+            unsynced: Mutex::default(),
+        }))
     }
 }
 
 impl Disk for BudgetedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let create = || self.space.disk.create(path);
+        let create = || match self.volume.disk.create(path) {
+            Err(error) if is_full(&error) => {
+                self.volume.release_inode(self.writer);
+                self.volume.disk.create(path)
+            }
+            created => created,
+        };
         self.wrap(self.retry(|error| is_full(error) || lacks_descriptors(error), create)?)
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.wrap(self.retry(lacks_descriptors, || self.space.disk.open(path))?)
+        self.wrap(self.retry(lacks_descriptors, || self.volume.disk.open(path))?)
     }
 
     fn read(&self, path: &Path) -> io::Result<Bytes> {
-        self.space.disk.read(path)
+        self.volume.disk.read(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.retry(is_full, || self.space.disk.rename(from, to))
+        self.retry(is_full, || self.volume.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.retry(is_full, || self.space.disk.remove(path))
+        self.retry(is_full, || self.volume.disk.remove(path))
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        self.space.disk.list(directory)
+        self.volume.disk.list(directory)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        self.space.disk.create_dir(directory)
+        self.retry(is_full, || self.volume.disk.create_dir(directory))
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        // This error comes from opening the directory, before the sync.
-        self.retry(lacks_descriptors, || self.space.disk.sync_dir(directory))
+        // Unlike file content, a directory change is not dropped silently: the file system either retains it
+        // or fails all further operations with another error.
+        self.retry(
+            |error| is_full(error) || lacks_descriptors(error),
+            || self.volume.disk.sync_dir(directory),
+        )
     }
 }
 
@@ -273,6 +316,8 @@ struct BudgetedFile {
     disk: BudgetedDisk,
     file: Arc<dyn DiskFile>,
     allocated_bytes: AtomicU64,
+    /// The offset and content of the WAL's writes since the last sync, in order.
+    unsynced: Mutex<Vec<(u64, Vec<u8>)>>,
 }
 
 impl DiskFile for BudgetedFile {
@@ -287,6 +332,13 @@ impl DiskFile for BudgetedFile {
 
         self.disk.retry(is_full, || self.file.write_at(offset, bytes))?;
         self.disk.space.count_write(self.disk.writer, bytes.len() as u64);
+
+        if self.disk.writer == Writer::Log {
+            let mut unsynced = self.unsynced.lock();
+            // The receipt is overwritten many times between its syncs.
+            unsynced.pop_if(|(start, previous)| *start == offset && previous.len() <= bytes.len());
+            unsynced.push((offset, bytes.to_vec()));
+        }
         Ok(())
     }
 
@@ -299,7 +351,20 @@ impl DiskFile for BudgetedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync()
+        let unsynced = std::mem::take(&mut *self.unsynced.lock());
+        match self.file.sync() {
+            // The kernel may have dropped the data, and another sync alone would then report success
+            // (invariant 14). Other writers start over with a new file.
+            Err(error) if is_full(&error) && self.disk.writer == Writer::Log => {
+                self.disk.retry(is_full, || {
+                    for (offset, bytes) in &unsynced {
+                        self.file.write_at(*offset, bytes)?;
+                    }
+                    self.file.sync()
+                })
+            }
+            outcome => outcome,
+        }
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -307,6 +372,8 @@ impl DiskFile for BudgetedFile {
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
+        debug_assert!(self.unsynced.lock().is_empty(), "a repeated write could undo the truncation");
+
         self.allocated_bytes.fetch_min(len_bytes, Relaxed);
         self.disk.retry(is_full, || self.file.set_len(len_bytes))
     }
@@ -315,14 +382,80 @@ impl DiskFile for BudgetedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_cluster::faulty_disk::FaultyDisk;
+    use tollgate_cluster::{
+        faulty_disk::{CrashRetention, FaultyDisk},
+        log::{self, GroupAppend, LogBatch, LogConfig},
+    };
+
+    fn simulated(disk: &FaultyDisk, separate_log: Option<&Path>) -> Arc<DiskSpace> {
+        let space = DiskSpace::on_disk(
+            Arc::new(disk.clone()),
+            Path::new("/simulated"),
+            separate_log,
+            16 * STEP_BYTES,
+        );
+        space.refill_reserve();
+        Arc::new(space)
+    }
+
+    #[test]
+    fn log_loses_nothing_whichever_operation_finds_the_disk_full() {
+        let path = Path::new("/log");
+        let config =
+            LogConfig { spares_at_open: 0, durability: log::Durability::Async, ..LogConfig::default() };
+
+        for operation in 1..12 {
+            let disk = FaultyDisk::new(1);
+            let space = simulated(&disk, None);
+            let mut writer = log::open(space.disk(Writer::Log), path, config.clone()).unwrap().writer;
+
+            disk.fail_with(disk.operations() + operation, io::ErrorKind::QuotaExceeded);
+            for index in 1..=3 {
+                let part = GroupAppend::from_blocks(0, 1, index, vec![vec![7_u8; 2_000].into()]);
+                writer.append(&LogBatch { groups: vec![part] }).unwrap();
+            }
+            writer.sync().unwrap();
+
+            let after = Arc::new(disk.after_crash(CrashRetention::Durable, 1));
+            let group = log::open(after, path, config.clone()).unwrap().take_group(0);
+            assert_eq!(group.blocks().count(), 3, "operation {operation}");
+        }
+    }
+
+    #[test]
+    fn log_volume_without_inodes_stops_writes_until_its_reserve_is_restored() {
+        let disk = FaultyDisk::new(1);
+        let space = simulated(&disk, Some(Path::new("/simulated/log")));
+        let files = disk.files().len();
+
+        disk.fail_with(disk.operations() + 1, io::ErrorKind::StorageFull);
+        space.disk(Writer::Log).create(Path::new("/simulated/log/segment")).unwrap();
+        assert_eq!(disk.files().len(), files);
+        assert_eq!(space.free_and_minimum_bytes(), (0, 16 * STEP_BYTES));
+        assert!(space.is_critical() && space.log_budget_bytes() == 0 && space.free_bytes() > 0);
+
+        space.refill_reserve();
+        assert!(space.available_bytes() > 0);
+    }
+
+    #[test]
+    fn low_disk_reserves_space_for_the_next_snapshot() {
+        let disk = FaultyDisk::new(1);
+        let space = simulated(&disk, None);
+        space.set_snapshot_bytes(20 * STEP_BYTES);
+        space.data.release_space(Writer::Log);
+        space.refill_reserve();
+
+        let content = vec![1; 20 * STEP_BYTES as usize];
+        assert_eq!(disk.read(Path::new("/simulated/reserve/space")).unwrap().len() as u64, 24 * STEP_BYTES);
+        disk.set_capacity_bytes(24 * STEP_BYTES);
+        space.disk(Writer::Background).create(Path::new("/snapshot")).unwrap().write_at(0, &content).unwrap();
+    }
 
     #[test]
     fn full_disk_fails_background_writes_and_only_delays_the_log() {
         let disk = FaultyDisk::new(1);
-        let space = DiskSpace::new(Path::new("/simulated"), 16 * STEP_BYTES);
-        let space = Arc::new(DiskSpace { disk: Arc::new(disk.clone()), ..space });
-        space.refill_reserve();
+        let space = simulated(&disk, None);
         disk.set_capacity_bytes(4 * STEP_BYTES);
 
         let half = vec![1; 2 * STEP_BYTES as usize];

@@ -232,7 +232,7 @@ impl DiskTier {
 
     /// Runs one step of compaction if the disk has room. Returns whether the tree changed.
     fn compact(&self, tree: &Tree) -> io::Result<bool> {
-        let free_bytes = usage::disk_free_bytes(&self.files.directory);
+        let free_bytes = self.space.free_bytes();
         let space = Space {
             merge_bytes: free_bytes.saturating_sub(self.headroom_bytes()),
             reclaim_bytes: free_bytes.saturating_sub(self.space.floor_bytes()),
@@ -245,7 +245,7 @@ impl DiskTier {
         if self.is_stopping.load(Relaxed) {
             return Err(io::Error::other("the node is shutting down"));
         }
-        require_free(&self.files.directory, free_bytes_min)
+        require_free(&self.space, free_bytes_min)
     }
 
     /// Returns the free space that optional work must leave.
@@ -255,7 +255,7 @@ impl DiskTier {
 
     /// Fails if using more disk space could make the node reject writes.
     pub(crate) fn require_disk_space(&self) -> io::Result<()> {
-        require_free(&self.files.directory, self.headroom_bytes())
+        require_free(&self.space, self.headroom_bytes())
     }
 
     /// Protects the files of a snapshot that is being fetched, and releases those of earlier attempts.
@@ -386,8 +386,8 @@ impl DiskTier {
     }
 }
 
-fn require_free(directory: &Path, bytes: u64) -> io::Result<()> {
-    let free_bytes = usage::disk_free_bytes(directory);
+fn require_free(space: &DiskSpace, bytes: u64) -> io::Result<()> {
+    let free_bytes = space.free_bytes();
     if free_bytes >= bytes {
         return Ok(());
     }

@@ -92,7 +92,7 @@ impl Executors {
         self.0.queue_depth.load(Relaxed) as u32
     }
 
-    /// Sets the bytes that large transactions, and deletions during a shortage, may add to the log.
+    /// Sets the bytes that transactions may add to the log.
     pub fn set_log_budget(&self, bytes: u64) {
         self.0.log_budget.store(bytes, Relaxed);
     }

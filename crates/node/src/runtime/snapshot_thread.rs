@@ -38,6 +38,7 @@ use std::{
 use tokio::sync::oneshot;
 use tollgate_cluster::{consensus::Consensus, log::SegmentPreallocator, snapshot};
 use tollgate_config::{Config, Durability, SnapshotConfig};
+use tollgate_disk::DataFile;
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::PositionedSnapshot};
 use tollgate_schema::catalog::TableId;
 use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
@@ -64,6 +65,8 @@ pub enum Request {
         file: PathBuf,
         outcome: oneshot::Sender<Result<()>>,
     },
+    /// Discards the data files of an outdated partition, except for the given ones.
+    Discard(PartitionId, Vec<DataFile>, oneshot::Sender<Result<()>>),
     /// Takes a snapshot if memory is short.
     CheckMemory,
     Stop,
@@ -257,6 +260,9 @@ impl Snapshots {
                 Ok(Request::Adopt { partition, index, file, outcome }) => {
                     let _ = outcome.send(self.adopt(partition, index, &file));
                 }
+                Ok(Request::Discard(partition, needed, outcome)) => {
+                    let _ = outcome.send(self.discard(partition, &needed));
+                }
                 Ok(Request::CheckMemory) | Err(RecvTimeoutError::Timeout) => {
                     self.balance_memory();
                     if self.is_due() && self.take().is_err() && !self.stop.is_stopped() {
@@ -399,6 +405,10 @@ impl Snapshots {
         let state = Box::new(self.files.adopt(partition, index, file)?);
         // Queue the state before reporting it, so that it precedes the log entries that follow it.
         self.source.executors.install(partition, state);
+        // The other partitions may need the space of this one's old files.
+        if self.source.space.available_bytes() <= self.files.directory.tier.stats().bytes {
+            self.drop_previous_snapshots([partition]);
+        }
         self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(())
     }
@@ -433,7 +443,8 @@ impl Snapshots {
         if self.source.config.durability == Durability::Async {
             let (done, synced) = crossbeam::channel::bounded(1);
             self.source.replication.send_to_log(log_thread::Request::Sync(done));
-            synced.recv().context("the log thread has stopped")?;
+            // The log may be waiting for disk space that only this thread can free.
+            synced.recv_timeout(READ_SNAPSHOT_TIMEOUT).context("the log is stalled or stopped")?;
         }
         Ok(())
     }

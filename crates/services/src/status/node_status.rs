@@ -304,7 +304,10 @@ impl MachineStatus {
             hostname: process::hostname(),
             cpu_threads: threads::cpu_count(),
             memory_bytes: process::machine_bytes(),
-            disk_free_bytes: usage::disk_free_bytes(&config.data_dir),
+            disk_free_bytes: ["", "log", "snapshots"]
+                .into_iter()
+                .map(|name| usage::disk_free_bytes(&config.data_dir.join(name)))
+                .fold(u64::MAX, u64::min),
         }
     }
 }

@@ -174,7 +174,8 @@ impl Snapshots {
         let (reply, segment) = crossbeam::channel::bounded(1);
         self.source.replication.send_to_log(log_thread::Request::Seal(reply));
 
-        let segment = segment.recv().context("the log thread has stopped")?;
+        let segment =
+            segment.recv_timeout(super::READ_SNAPSHOT_TIMEOUT).context("the log is stalled or stopped")?;
         // Read the index after sealing, so that it covers every entry in the old segments.
         let (_, last_index) = self.source.replication.read(Consensus::committed_and_last_index);
         Ok(Seal { wanted_index: purge.wanted_index, segment, last_index })

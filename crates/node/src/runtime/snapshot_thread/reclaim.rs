@@ -5,11 +5,14 @@
 
 use super::Snapshots;
 use crate::runtime::log_thread;
+use anyhow::{Context, Result, ensure};
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     time::{Duration, Instant},
 };
-use tollgate_cluster::snapshot;
+use tollgate_cluster::{consensus::Consensus, snapshot};
+use tollgate_disk::DataFile;
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::clock;
 
@@ -39,6 +42,8 @@ pub(super) struct ReclaimState {
     duration: Duration,
     /// Whether a snapshot has succeeded since the disk became low.
     has_compacted: bool,
+    /// The peak size of all rows since a full follower was last offered smaller snapshots.
+    peak_row_bytes: u64,
 }
 
 impl ReclaimState {
@@ -49,6 +54,7 @@ impl ReclaimState {
             finished: clock::now(),
             duration: Duration::ZERO,
             has_compacted: false,
+            peak_row_bytes: 0,
         }
     }
 
@@ -91,6 +97,7 @@ impl Snapshots {
         }
 
         self.reclaim.has_compacted = false;
+        self.relieve_full_follower();
         if !self.may_retry() || !(self.is_log_too_large_for_disk() || self.has_files_to_release()) {
             return;
         }
@@ -103,11 +110,27 @@ impl Snapshots {
         }
     }
 
+    /// Takes snapshots once the data has shrunk, because a full follower can catch up only from those.
+    fn relieve_full_follower(&mut self) {
+        if !self.source.replication.read(Consensus::has_full_follower) {
+            self.reclaim.peak_row_bytes = 0;
+            return;
+        }
+
+        let bytes = self.source.board.row_bytes() + self.source.board.sum_tables(|table| table.disk_bytes);
+        self.reclaim.peak_row_bytes = self.reclaim.peak_row_bytes.max(bytes);
+        let has_shrunk = self.reclaim.peak_row_bytes - bytes > GAIN_BYTES_MIN.max(bytes / 8);
+        let has_paused = self.reclaim.finished.elapsed() >= IDLE_DELAY.max(4 * self.reclaim.duration);
+
+        // The second snapshot truncates the log, which makes Raft offer it.
+        if has_shrunk && has_paused && self.may_retry() && self.take().and_then(|_| self.take()).is_ok() {
+            self.reclaim.peak_row_bytes = bytes;
+        }
+    }
+
     /// Returns whether a later snapshot could make the node reject writes while it is being written.
     fn is_log_too_large_for_disk(&self) -> bool {
-        let space = &self.source.space;
-        let headroom_bytes = space.free_bytes().saturating_sub(space.critical_bytes());
-        self.uncovered_bytes() > GAIN_BYTES_MIN.max(headroom_bytes / 2)
+        self.uncovered_bytes() > GAIN_BYTES_MIN.max(self.source.space.headroom_bytes() / 2)
     }
 
     /// Returns whether enough data files are expired, replaced or part of dropped tables.
@@ -141,6 +164,8 @@ impl Snapshots {
             tracing::warn!("cannot remove spare log segments: {error}");
         }
 
+        self.source.space.refill_reserve();
+
         // Writes are rejected, so any new entry is likely to be a deletion or a cutoff.
         let state = &self.reclaim;
         let may_gain = !state.has_compacted
@@ -148,13 +173,56 @@ impl Snapshots {
             || self.files.directory.tier.replaced_bytes() > state.replaced_bytes[1];
         let has_paused = state.finished.elapsed() >= SHORTAGE_DELAY.max(state.duration);
         if may_gain && has_paused && self.may_retry() && self.take().is_ok() {
-            self.reclaim.has_compacted = true;
+            let is_first = !std::mem::replace(&mut self.reclaim.has_compacted, true);
             self.drop_previous_snapshots(0..self.source.config.partitions);
 
-            // The open segment can be removed only after the WAL has moved on to a new one.
-            let (reply, _) = crossbeam::channel::bounded(1);
-            self.source.replication.send_to_log(log_thread::Request::Seal(reply));
+            self.source.space.refill_reserve();
+
+            // The open segment can be removed only after the WAL has moved on to a new one. That draws on the
+            // reserve, while another program may take the space of the old one.
+            if is_first || self.source.board.log.lock().stats.bytes > GAIN_BYTES_MIN / 2 {
+                let (reply, _) = crossbeam::channel::bounded(1);
+                self.source.replication.send_to_log(log_thread::Request::Seal(reply));
+            }
         }
+    }
+
+    /// Frees the space of a partition's data files, except for `needed`, so that the leader's snapshot fits.
+    /// Until that arrives, the partition is like a corrupt one, also after a restart.
+    pub(super) fn discard(&mut self, id: PartitionId, needed: &[DataFile]) -> Result<()> {
+        let tier = self.files.directory.tier.clone();
+        let mut files = tier.files_of(&self.files.directory.newest_name(id)?)?;
+        files.retain(|file| !needed.contains(file));
+        ensure!(!files.is_empty(), "partition {id} has no outdated data files");
+        ensure!(
+            self.source.replication.read(Consensus::may_discard_partitions),
+            "the local copy of partition {id} is still needed"
+        );
+        self.drop_previous_snapshots([id]);
+
+        let lock = fs::File::open(&tier.files.directory)?;
+        lock.try_lock().context("a backup is reading the data files")?;
+        tracing::warn!(partition = id, "discarding outdated data files to make space for the leader's");
+
+        let board = self.source.board.clone();
+        let (reply, failed) = crossbeam::channel::bounded(1);
+        self.source.executors.visit(id, move |partition| {
+            partition.fail();
+            board.publish(partition, true);
+            let _ = reply.send(());
+        })?;
+        failed.recv().context("the node is shutting down")?;
+        tier.set_trees(id, Default::default());
+
+        // The store has the files open, so removing them would free nothing. A hard link may be a backup.
+        for path in files.iter().map(|file| tier.files.path(id.into(), file.id)) {
+            if fs::metadata(&path).is_ok_and(|metadata| metadata.nlink() == 1) {
+                tier.files.disk.open(&path)?.set_len(0)?;
+            }
+        }
+
+        self.source.space.refill_reserve();
+        Ok(())
     }
 
     /// Retains only the newest snapshots of `partitions`, and the data files and log entries that they need.
