@@ -457,3 +457,10 @@ CREATE TABLE TOLLGATE_REBASES (
   FROM_US        BIGINT,                        -- the decision time at which to resume, or NULL at the start
   PRIMARY KEY (DECISIONS)
 );
+
+-- The names, ruleset and column hashes that this partition's decisions of one policy version have in common.
+CREATE TABLE TOLLGATE_LAYOUTS (
+  ID             BIGINT              NOT NULL,  -- a hash of the content
+  CONTENT        VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (ID)
+);

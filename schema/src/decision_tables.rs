@@ -49,7 +49,9 @@ impl DecisionTable {
     fn definition(self, events: &str) -> TableDef {
         let name = self.name_for(events);
         let (rest, indexed) = match self {
-            Self::Decisions => ("DECISION VARBINARY(1048576) NOT NULL, PRIMARY KEY (ID)", "AT"),
+            Self::Decisions => {
+                ("LAYOUT BIGINT NOT NULL, BODY VARBINARY(1048576) NOT NULL, PRIMARY KEY (ID)", "AT")
+            }
             Self::Labels => (
                 "COLUMN_NAME VARCHAR(1024 BYTES) NOT NULL, LABEL VARCHAR(1024 BYTES),
                  PRIMARY KEY (ID, AT, COLUMN_NAME)",
@@ -149,8 +151,15 @@ impl<'a> DecisionRow<'a> {
         ttl_base(self.0)
     }
 
-    /// Returns the encoded decision.
-    pub fn decision(&self) -> &'a [u8] {
+    /// Returns the ID of the decision's row in `TOLLGATE_LAYOUTS`.
+    #[inline]
+    pub fn layout(&self) -> i64 {
+        self.0.integer(16, 8)
+    }
+
+    /// Returns the encoded values and result.
+    #[inline]
+    pub fn body(&self) -> &'a [u8] {
         self.0.tail_value(1).unwrap_or_default()
     }
 }

@@ -206,7 +206,7 @@ impl Backtest<'_> {
         let mut rulesets = FxHashSet::default();
         if self.candidate.is_none() {
             in_period.visit_decisions(progress, |row| {
-                rulesets.insert(DecisionHeader::read(DecisionRow(row).decision())?.ruleset);
+                rulesets.insert(DecisionHeader::from_row(DecisionRow(row), snapshot.snapshots)?.ruleset);
                 Ok(())
             })?;
         }

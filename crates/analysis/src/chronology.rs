@@ -40,11 +40,13 @@ pub(crate) type Position = [u64; 4];
 pub(crate) struct PastDecision<'c> {
     pub(crate) position: Position,
     /// The policy index, the partition index and the period flag as 16-bit integers, followed by the
-    /// variable-length part of the decision's row.
+    /// decision's ID and its encoding.
     pub(crate) entry: Cow<'c, [u8]>,
 }
 
 impl PastDecision<'_> {
+    const ID_OFFSET: usize = size_of::<[u16; 3]>();
+
     fn field(&self, index: usize) -> u16 {
         u16::from_le_bytes(self.entry.as_chunks().0[index])
     }
@@ -69,11 +71,11 @@ impl PastDecision<'_> {
     }
 
     pub(crate) fn id(&self) -> DecisionId {
-        id_of(self.row().id())
+        id_of(&self.entry[Self::ID_OFFSET..][..size_of::<DecisionId>()])
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        self.row().decision()
+        &self.entry[Self::ID_OFFSET + size_of::<DecisionId>()..]
     }
 
     /// Returns the key tag of the first entity, for prefetching.
@@ -83,11 +85,6 @@ impl PastDecision<'_> {
             Some(number) => KeyTag::from_integer(number),
             None => KeyTag::from_encoded(&encoded(key, VARCHAR_DEFAULT)),
         })
-    }
-
-    /// Reconstructs the row, with both timestamp columns set to zero.
-    fn row(&self) -> DecisionRow<'_> {
-        DecisionRow(RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: &self.entry[size_of::<[u16; 3]>()..] })
     }
 }
 
@@ -196,9 +193,8 @@ impl Chronology {
 
         for (index, partition) in (0..).zip(snapshot.partitions()) {
             partition.visit_all(snapshot.tables.decisions(), true, progress, |row| {
-                let strings = row.tail;
                 let row = DecisionRow(row);
-                let decision = DecisionHeader::read(row.decision())?;
+                let decision = DecisionHeader::from_row(row, partition.snapshots)?;
                 let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
                 let policy = policies[number];
                 let DecisionExtras { import, labels, .. } = decision.extras()?;
@@ -228,7 +224,8 @@ impl Chronology {
                 }
 
                 let fields = [number as u16, index, is_in_period.into()].map(u16::to_le_bytes);
-                decisions.insert(position, &[fields.as_flattened(), strings]);
+                let [layout, time, body] = decision.parts;
+                decisions.insert(position, &[fields.as_flattened(), row.id(), layout, time, body]);
                 Ok(())
             })?;
         }
@@ -356,7 +353,7 @@ impl Writers {
             snapshot.visit_all(snapshot.tables.decisions(), true, progress, |row| {
                 let row = DecisionRow(row);
                 let key = Writers::key(row.at(), row.id());
-                let header = DecisionHeader::read(row.decision())?;
+                let header = DecisionHeader::from_row(row, snapshot.snapshots)?;
                 if period.contains(&header.at_us)
                     && policy_position(policies, &header).is_some()
                     && all.get(key).is_some()

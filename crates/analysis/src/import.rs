@@ -22,7 +22,6 @@ use tollgate_rules::{
         text_of,
     },
     runtime::{
-        decision_ids,
         label_times::Horizon,
         labels, retention,
         stored_decision::{DecisionExtras, IdentifiedDecision, ImportOrigin, LabelRecord, StoredDecision},
@@ -36,7 +35,7 @@ use tollgate_schema::{
     types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic};
+use tollgate_storage::{KeyCheck, Store, dynamic};
 
 message! {
     /// An event to import.
@@ -316,8 +315,7 @@ fn import_event(
     }
 
     decision.extras.labels.extend(label.map(|(_, record)| record));
-    policy.insert_decision(store, &id, &decision)?;
-    decision_ids::record(policy, partitions, home, &id, &decision)?;
+    policy.insert_decision(partitions, home, &id, &decision)?;
     indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
 
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };
@@ -436,7 +434,7 @@ pub(crate) fn insert_row(
 ) -> Result<(), Abort> {
     let at_us = decision.at_us;
     let action = &*decision.evaluation.action;
-    Ok(dynamic::insert_columns(store, table.table, at_us, |position, writer| {
+    Ok(dynamic::insert_columns(store, table.table, at_us, KeyCheck::Full, |position, writer| {
         if let Some(label) = label
             && table.label == Some(position)
         {

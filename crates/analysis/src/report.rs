@@ -60,7 +60,7 @@ pub fn run(
 
     in_period.visit_decisions(progress, |row| {
         let row = DecisionRow(row);
-        let decision = StoredDecision::read(row.decision())?;
+        let decision = StoredDecision::from_row(row, snapshot.snapshots)?;
         let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
         if let Some((policy, report)) = entry

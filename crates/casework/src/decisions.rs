@@ -10,7 +10,9 @@ use tollgate_procedures::{
     transaction::Tx,
 };
 use tollgate_rules::{
-    deploy::deployments::StoredRuleset, model::DecisionId, runtime::system_tables::find_by_id,
+    deploy::deployments::StoredRuleset,
+    model::DecisionId,
+    runtime::{stored_decision::DecisionHeader, system_tables::find_by_id},
 };
 use tollgate_schema::{
     catalog::TableId,
@@ -67,16 +69,13 @@ pub(crate) fn procedures() -> Vec<Procedure> {
     vec![Procedure::system(find).read_only(), Procedure::system(ruleset).read_only()]
 }
 
-fn copy_decision(row: DecisionRow<'_>) -> EncodedDecision {
-    let id = row.id().try_into().expect("an ID is 16 bytes long");
-    EncodedDecision { id, decision: Bytes::copy_from_slice(row.decision()) }
-}
-
 fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<EncodedDecision>, Abort> {
     let store = tx.store();
     let mut tables = store.catalog().decision_tables(DecisionTable::Decisions);
-    let row = tables.find_map(|table| find_by_id(store, table, &id));
-    Ok(row.map(DecisionRow).map(copy_decision))
+    let Some(row) = tables.find_map(|table| find_by_id(store, table, &id)) else { return Ok(None) };
+
+    let header = DecisionHeader::from_row(DecisionRow(row), store)?;
+    Ok(Some(EncodedDecision { id, decision: header.parts.concat().into() }))
 }
 
 /// Merges the decisions of several tables, each of which is ordered by time in `direction`.

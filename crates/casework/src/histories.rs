@@ -364,7 +364,7 @@ impl Events<'_> {
         }
 
         for stored_decision in decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)) {
-            let decision = StoredDecision::read(stored_decision.decision())?;
+            let decision = StoredDecision::from_row(stored_decision, self.store)?;
             // Another event may have the same timestamp, so compare all values.
             let matches_row = |(value, position)| {
                 self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null) == value

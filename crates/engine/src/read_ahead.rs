@@ -42,11 +42,11 @@ pub(crate) fn missing(
 ) -> Vec<DiskRead> {
     let mut reads = Vec::new();
     policy.visit_reads(ring, parameters, now_us, |KeyRead { partition, table, key, times }| {
-        if let Some(store) = partitions.store(partition)
-            && let Some(times) = store.uncached_times(table, key, times)
-        {
-            reads.push(DiskRead { disk: store.read_ahead().clone(), table, key: key.clone(), times });
-        }
+        let Some(store) = partitions.store(partition) else { return false };
+        let Some(times) = store.uncached_times(table, key, times) else { return false };
+
+        reads.push(DiskRead { disk: store.read_ahead().clone(), table, key: key.clone(), times });
+        true
     });
 
     reads

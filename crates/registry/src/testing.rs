@@ -30,12 +30,13 @@ use tollgate_rules::{
     runtime::{
         lists::{self, ListChange, ListEntry},
         shared_lists,
+        stored_decision::StoredDecision,
     },
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
-    decision_tables::DecisionTable,
+    decision_tables::{DecisionRow, DecisionTable},
     record,
     ring::Ring,
     value::{Value, compare},
@@ -168,6 +169,21 @@ impl Database {
             .partition_of_value(&key.into())
             .expect("a partitioning key must be an integer, string or binary value");
         Tx::new(&mut self.stores[usize::from(partition)], &self.tables, self.now_us, 0)
+    }
+
+    /// Returns all stored decisions, oldest first.
+    pub fn stored_decisions(&self) -> Vec<StoredDecision<'static>> {
+        let mut decisions = Vec::new();
+        for store in &self.stores {
+            for row in store.catalog().decision_tables(DecisionTable::Decisions).flat_map(|id| store.scan(id))
+            {
+                let decision = StoredDecision::from_row(DecisionRow(row.row()), store);
+                decisions.push(decision.expect("the decision is valid").into_owned());
+            }
+        }
+
+        decisions.sort_by_key(|decision| decision.decided_us);
+        decisions
     }
 
     /// Returns all rows of a table, stream or view. Stream rows are in write order, and others are sorted.

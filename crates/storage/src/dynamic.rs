@@ -1,7 +1,7 @@
 //! Row operations on dynamically typed values, used by bulk loaders, default procedures and ad hoc SQL.
 
 use crate::{
-    RowId, Store, WriteError,
+    KeyCheck, RowId, Store, WriteError,
     key::{self, KeyColumn},
     shape,
 };
@@ -54,7 +54,7 @@ pub fn insert(
     values: &[impl Borrow<Value>],
     now_us: i64,
 ) -> Result<(), DynamicError> {
-    insert_image(store, table, now_us, |table, row| {
+    insert_image(store, table, now_us, KeyCheck::Full, |table, row| {
         record::encode_row(table, values, now_us, &mut row.fixed, &mut row.tail)
     })
 }
@@ -65,9 +65,10 @@ pub fn insert_columns(
     store: &mut Store,
     table: TableId,
     now_us: i64,
+    check: KeyCheck,
     fill: impl FnMut(usize, ColumnWriter<'_>) -> Result<(), RowError>,
 ) -> Result<(), DynamicError> {
-    insert_image(store, table, now_us, |table, row| {
+    insert_image(store, table, now_us, check, |table, row| {
         record::encode_columns(table, &mut row.fixed, &mut row.tail, fill)
     })
 }
@@ -77,6 +78,7 @@ fn insert_image(
     store: &mut Store,
     table: TableId,
     now_us: i64,
+    check: KeyCheck,
     encode: impl FnOnce(&TableDef, &mut RowBuf) -> Result<(), RowError>,
 ) -> Result<(), DynamicError> {
     let mut row = std::mem::take(&mut store.spare_row);
@@ -87,7 +89,7 @@ fn insert_image(
     if store.catalog().table(table).is_stream() {
         store.append(table, row.as_ref(), now_us)?;
     } else {
-        store.insert(table, row.as_ref())?;
+        store.insert_with(table, row.as_ref(), check)?;
     }
 
     store.spare_row = row;

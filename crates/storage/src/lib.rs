@@ -89,6 +89,7 @@ pub use tier::History;
 pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
 pub use validation::{CheckFailure, RowValidator, ValidatorCompiler};
+pub use write::KeyCheck;
 pub use written::RowCounts;
 
 use thiserror::Error;

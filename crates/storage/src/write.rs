@@ -11,6 +11,14 @@ use crate::{
 };
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
+/// The rows against which an insert checks the unique constraints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyCheck {
+    Full,
+    /// The caller guarantees that no row on disk conflicts, which saves probing the data files.
+    MemoryOnly,
+}
+
 impl Store {
     /// Inserts a row into a table.
     ///
@@ -24,9 +32,21 @@ impl Store {
     /// Panics if `table` is a stream or view, or if `row` does not match its layout.
     #[inline]
     pub fn insert(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        self.insert_with(table, row, KeyCheck::Full)
+    }
+
+    #[inline]
+    pub(crate) fn insert_with(
+        &mut self,
+        table: TableId,
+        row: RowRef<'_>,
+        check: KeyCheck,
+    ) -> Result<(), WriteError> {
         self.assert_image(table, row);
         self.guard_row(table, row)?;
-        self.check_tiered_key(table, row, None)?;
+        if check == KeyCheck::Full {
+            self.check_tiered_key(table, row, None)?;
+        }
 
         let id = self.add(table, row)?;
         if self.is_recording {

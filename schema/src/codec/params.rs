@@ -146,14 +146,6 @@ impl<'a> ParamReader<'a> {
         Some(bytes)
     }
 
-    /// Consumes the next parameter and returns `true` if it is an untyped NULL.
-    #[inline(always)]
-    pub fn take_null(&mut self) -> bool {
-        let Some(rest) = self.peek_value(code::NULL) else { return false };
-        self.advance_to(rest);
-        true
-    }
-
     /// Returns a cursor at the next parameter's value if its type code is `wanted`.
     #[inline(always)]
     fn peek_value(&self, wanted: i8) -> Option<Cursor<'a>> {

@@ -79,7 +79,7 @@ impl Search<'_, '_> {
             Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
         let former: Vec<_> = paths.iter().map(|(policy, path)| (*policy, vec![path.value])).collect();
         let is_match = |table, row: DecisionRow<'_>| -> Result<bool, Abort> {
-            let decision = DecisionHeader::read(row.decision())?;
+            let decision = DecisionHeader::from_row(row, snapshot.snapshots)?;
             let is_own = decision.pack == pack.name;
             let known = active.iter().find(|(policy, _)| is_own && policy.id.name == decision.policy);
 

@@ -174,7 +174,7 @@ impl Mover<'_> {
     }
 
     fn home_of_decision(&self, homes: &Homes, source: usize, row: RowRef<'_>) -> Result<Option<usize>> {
-        let header = DecisionHeader::read(DecisionRow(row).decision())?;
+        let header = DecisionHeader::from_row(DecisionRow(row), self.sources[source])?;
         Ok(self.home(source, homes.keys_of_decision(&header)))
     }
 

@@ -184,6 +184,10 @@ impl Mover<'_> {
             _ if !table.is_internal() => self.replicate(name, all),
             "TOLLGATE_DECLARATIONS" => self.replicate(name, all),
             "TOLLGATE_COUNTERS" => self.counters(table),
+            "TOLLGATE_LAYOUTS" => self.each_row(name, |mover, _, _, row| {
+                let values = decode_row(table, row);
+                (0..all).try_for_each(|target| mover.upsert(target, id, &values))
+            }),
             "TOLLGATE_LISTS" => self.replicate(name, 1),
             "TOLLGATE_TOPICS"
             | "TOLLGATE_SCHEMAS"

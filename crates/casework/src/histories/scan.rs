@@ -191,7 +191,7 @@ impl Events<'_> {
         let newest = self.store.reader(table).index_range(BY_TIME, Unbounded, Unbounded, Direction::Backward);
         let customers = newest.take(UNINDEXED_ROWS_MAX).filter_map(|row| {
             let row = DecisionRow(row.row());
-            let header = DecisionHeader::read(row.decision()).ok()?;
+            let header = DecisionHeader::from_row(row, self.store).ok()?;
             let key = header.value_at(event, value).ok()?;
             if keys.contains(&key) { header.value_at(event, event.home).ok() } else { None }
         });

@@ -10,7 +10,7 @@ use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::O
 use tollgate_rules::{
     event_reader::EventReader,
     model::{ColumnSource, PolicyName, decision_id},
-    runtime::stored_decision::DecisionOutline,
+    runtime::stored_decision::{DecisionHeader, DecisionOutline},
 };
 use tollgate_schema::{row::RowRef, value::Value};
 use tollgate_storage::Timeline;
@@ -142,7 +142,7 @@ impl<'a> Search<'a> {
         found.work += LOOKUP_WORK;
         let event = self.events.recorded(self.reader, row, false);
         if let Some(decision) = event.decision
-            && self.probe.filter.allows_outline(&DecisionOutline::read(&decision)?)
+            && self.probe.filter.allows_outline(&DecisionOutline::new(&DecisionHeader::read(&decision)?)?)
         {
             let event_id = event.id;
             let description = event.record.map(|record| record.summary);

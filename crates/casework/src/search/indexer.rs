@@ -4,7 +4,7 @@ use super::{
     blocks::{self, Block},
     cells::{self, Cells, MINUTE_US},
     filter::{EARLIEST_US, LATEST_US},
-    partition::{Entry, LOOKUP_WORK, Partition, Progress},
+    partition::{LOOKUP_WORK, Partition, Progress},
     terms::Terms,
     totals,
 };
@@ -104,7 +104,7 @@ pub fn count_before_delete(policies: &Policies, tx: &mut Tx<'_>, id: &DecisionId
         return Ok(());
     }
 
-    let mut entry = Entry::read(policies, decision.decision())?;
+    let mut entry = partition.entry(policies, decision)?;
     let mut cells = Cells::default();
     if entry.load_label(partition.store)? == 0 && is_counted {
         return Ok(());
@@ -199,7 +199,7 @@ impl<'a> Fold<'a> {
                 return Ok(Some(end_us));
             }
 
-            let mut entry = Entry::read(self.policies, row.decision())?;
+            let mut entry = partition.entry(self.policies, row)?;
             let may_have_label = if entry.outline.is_imported {
                 self.block_size.is_some()
             } else {
@@ -253,7 +253,7 @@ impl<'a> Fold<'a> {
             let row = partition.decision(change.id());
             let row = row.as_ref().map(|row| DecisionRow(row.row()));
             let Some(row) = row.filter(|row| row.at() == change.at()) else { continue };
-            let mut entry = Entry::read(self.policies, row.decision())?;
+            let mut entry = partition.entry(self.policies, row)?;
             if entry.load_label(partition.store)? == 0 {
                 continue;
             }

@@ -12,7 +12,7 @@ use tollgate_rules::{
     Policies, Policy,
     runtime::{
         labels,
-        stored_decision::{DecisionOutline, StoredDecision},
+        stored_decision::{DecisionHeader, DecisionOutline},
     },
 };
 use tollgate_schema::{
@@ -122,6 +122,11 @@ impl<'a> Partition<'a> {
         tables.find_map(|table| self.store.reader(table).get(&key))
     }
 
+    /// Decodes one of the partition's decisions, without reading its label.
+    pub(super) fn entry(self, policies: &'a Policies, row: DecisionRow<'a>) -> Result<Entry<'a>, Abort> {
+        Entry::read(policies, DecisionHeader::from_row(row, self.store)?)
+    }
+
     /// Returns whether a label change of the decision is queued.
     pub(super) fn is_relabeled(self, row: DecisionRow<'_>) -> bool {
         let table = self.table(TollgateRelabeled::ID);
@@ -141,15 +146,15 @@ pub(super) struct Entry<'a> {
     pub(super) outline: DecisionOutline<'a>,
     pub(super) policy: Option<&'a Policy>,
     pub(super) label: Option<String>,
-    bytes: &'a [u8],
+    pub(super) header: DecisionHeader<'a>,
 }
 
 impl<'a> Entry<'a> {
     /// Decodes a stored decision, without reading its label.
-    pub(super) fn read(policies: &'a Policies, bytes: &'a [u8]) -> Result<Entry<'a>, Abort> {
-        let outline = DecisionOutline::read(bytes)?;
+    pub(super) fn read(policies: &'a Policies, header: DecisionHeader<'a>) -> Result<Entry<'a>, Abort> {
+        let outline = DecisionOutline::new(&header)?;
         let policy = policies.get(&outline.pack, &outline.policy).map(|policy| &**policy);
-        Ok(Entry { outline, policy, label: None, bytes })
+        Ok(Entry { outline, policy, label: None, header })
     }
 
     /// Reads the current label from the event's row, and returns the work that this took.
@@ -159,7 +164,7 @@ impl<'a> Entry<'a> {
             return Ok(0);
         };
 
-        let mut decision = StoredDecision::read(self.bytes)?;
+        let mut decision = self.header.decode()?;
         decision.adapt_to(event);
 
         // A key that no longer fits its column has no row, and must not stall the indexer.

@@ -4,7 +4,7 @@ use super::{
     blocks::{self, HEIGHTS},
     entity_plan::{Candidates, EntityPlan},
     merge::{Hit, Matches, Position, Probe},
-    partition::{Entry, LOOKUP_WORK, Partition},
+    partition::{LOOKUP_WORK, Partition},
     terms::TermFilter,
 };
 use bytes::Bytes;
@@ -176,15 +176,15 @@ impl Scan<'_> {
     }
 
     fn check(&mut self, position: Position, row: &RowCow<'_>) -> Result<(), Stop> {
-        let bytes = DecisionRow(row.row()).decision();
+        let row = DecisionRow(row.row());
         let filter = &self.probe.filter;
-        let mut entry = Entry::read(self.policies, bytes)?;
+        let mut entry = self.partition.entry(self.policies, row)?;
         let mut work = 1;
 
         if filter.allows_outline(&entry.outline) && self.entity.is_none_or(|plan| plan.allows(&entry)) {
-            work += entry.load_label(self.partition.store)? + (bytes.len() / BYTES_PER_WORK) as u32;
+            work += entry.load_label(self.partition.store)? + (row.body().len() / BYTES_PER_WORK) as u32;
             if filter.allows_label(&entry) {
-                let decision = Bytes::copy_from_slice(bytes);
+                let decision = Bytes::from(entry.header.parts.concat());
                 let is_fraud = entry.is_fraud();
                 let label = entry.label;
 

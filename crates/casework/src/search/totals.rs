@@ -15,7 +15,7 @@ use tollgate_procedures::{
     system_call::{message, system_call},
     transaction::{Outcome, Tx},
 };
-use tollgate_rules::Policies;
+use tollgate_rules::{Policies, runtime::stored_decision::DecisionHeader};
 use tollgate_storage::tier::Direction;
 
 /// The periods for which totals are stored. Each is a multiple of the previous one.
@@ -204,7 +204,7 @@ impl TotalsQuery {
     pub fn count_hits(&self, policies: &Policies, hits: &[Hit], sum: &mut Cells) -> Result<(), Abort> {
         let mut minutes = Cells::default();
         for hit in hits {
-            minutes.count(&Entry::read(policies, &hit.decision)?, hit.is_fraud, 1);
+            minutes.count(&Entry::read(policies, DecisionHeader::read(&hit.decision)?)?, hit.is_fraud, 1);
         }
 
         sum.extend(minutes.iter().filter_map(|cell| self.project(cell)));

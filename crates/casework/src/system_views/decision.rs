@@ -44,7 +44,7 @@ impl<'a> Decision<'a> {
         row: RowRef<'a>,
     ) -> Result<Decision<'a>, SqlError> {
         let row = DecisionRow(row);
-        let mut stored = StoredDecision::read(row.decision()).map_err(undecodable)?;
+        let mut stored = StoredDecision::from_row(row, home).map_err(undecodable)?;
         let reader = viewer.reader(&stored.pack, &stored.policy);
         if let Some(reader) = reader {
             stored.adapt_to(&reader.policy.event);

@@ -4,7 +4,7 @@ use super::operations::Harness;
 use serde_json::{Value as Json, json};
 use tollgate_casework::explanation;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
-use tollgate_rules::{masking, runtime::stored_decision::StoredDecision};
+use tollgate_rules::masking;
 use tollgate_schema::{catalog::PackDef, value::Value};
 
 const SCHEMA: &str = "CREATE TABLE pays (user_id BIGINT NOT NULL, id BIGINT, cents BIGINT, shop_id BIGINT,
@@ -146,8 +146,7 @@ fn explanation_cites_the_score_formula_if_no_rule_matched() {
     let mut harness = Harness::new(&pack(&format!("[score]\nvalue = 'cents * 2'\n{LEVELS}"), &[]));
     call(&mut harness, "Pay", 1, Some(40));
 
-    let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
-    let decision = StoredDecision::read(&rows[0]).unwrap();
+    let decision = harness.0.stored_decisions().remove(0);
     let registry = harness.0.registry();
     let policy = registry.policies().get("wallet", "Pay").unwrap();
     let explained = json!(explanation::explain(&[0; 16], &decision, policy));
@@ -170,13 +169,8 @@ fn explanation_masks_only_personal_features() {
         call(&mut harness, "Pay", id, Some(id));
     }
 
-    let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let registry = harness.0.registry();
-    let last = rows
-        .iter()
-        .map(|row| StoredDecision::read(row).unwrap())
-        .max_by_key(|decision| decision.at_us)
-        .unwrap();
+    let last = harness.0.stored_decisions().into_iter().max_by_key(|decision| decision.at_us).unwrap();
     let mut explained =
         json!(explanation::explain(&[0; 16], &last, registry.policies().get("wallet", "Pay").unwrap()));
     assert_eq!(explained["features"], json!({ "seen": 1, "mean": 1.0, "regular": false, "cents": 2 }));

@@ -19,6 +19,7 @@ mod lifetimes;
 mod models;
 mod operations;
 mod pending;
+mod records;
 mod recovery;
 mod registry;
 mod scan_limit;

@@ -10,7 +10,6 @@ use tollgate_rules::{
     compile::{costs, pack_schema},
     deploy::deployments::StoredRuleset,
     masking, model_text,
-    runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
 
@@ -79,9 +78,7 @@ fn pay(database: &mut Database, customer: i64, [cents, _, drift, abroad]: [Optio
 /// Explains every stored decision, oldest first, using the given version of the pack.
 fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let ddl = ddl::render(&pack_schema::declare(pack).unwrap().0);
-    let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
-    let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
-    decisions.sort_by_key(|decision| decision.decided_us);
+    let decisions = database.stored_decisions();
 
     let pack =
         tollgate_casework::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)

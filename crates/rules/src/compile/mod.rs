@@ -44,7 +44,7 @@ use crate::{
         PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger, is_server_path,
         reads_other_partitions, rule_positions,
     },
-    runtime::guards,
+    runtime::{guards, stored_decision::Layout},
 };
 use context::CompileContext;
 use event::EventColumns;
@@ -325,8 +325,10 @@ impl PolicyCompiler<'_> {
         self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
 
+        let id = self.id(ruleset);
         let mut policy = Policy {
-            id: self.id(ruleset),
+            layout: Layout::new(&id.pack, &id.name, ruleset, &event.table.columns),
+            id,
             trigger: Trigger {
                 procedure: self.procedure_name(),
                 is_custom_procedure: self.definition.asked_by.is_some(),

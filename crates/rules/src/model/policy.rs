@@ -4,6 +4,7 @@ use super::{
     counters::PolicyStats, event::EventTable, ids::PolicyId, import_defaults::ImportDefaults,
     logic::RuleLogic, outputs::Outputs, sources::DataSources, trigger::Trigger,
 };
+use crate::runtime::stored_decision::Layout;
 use tollgate_cel::Operand;
 use tollgate_procedures::{parameter::partition_of, transaction::Outcome};
 use tollgate_schema::{
@@ -17,6 +18,7 @@ use tollgate_schema::{
 #[derive(Debug)]
 pub struct Policy {
     pub id: PolicyId,
+    pub(crate) layout: Layout,
     pub trigger: Trigger,
     pub event: EventTable,
     pub sources: DataSources,

@@ -308,7 +308,8 @@ fn record_ids(
     let mut found = Vec::new();
     let mut last_us = None;
     let mut next = None;
-    let rows = tx.stores()[partition].index_range(decisions, 0, from, Bound::Unbounded);
+    let store = &*tx.stores()[partition];
+    let rows = store.index_range(decisions, 0, from, Bound::Unbounded);
     for (count, row) in rows.map(DecisionRow).enumerate() {
         // The cursor is only a timestamp, so a step cannot end between decisions of the same time.
         if count >= rows_max && last_us != Some(row.at()) {
@@ -318,12 +319,15 @@ fn record_ids(
         last_us = Some(row.at());
 
         // The policy or its pack may have been renamed since the decision.
-        let mut decision = StoredDecision::read(row.decision())?.into_owned();
+        let mut decision = StoredDecision::from_row(row, store)?.into_owned();
         let by_name = writers
             .iter()
             .find(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack);
         let policy = by_name.unwrap_or(first);
         decision.adapt_to(&policy.event);
+
+        // The ID must also outlive a base time that earlier rules computed.
+        decision.decided_us = decision.decided_us.max(row.ttl_base());
         found.push((policy, id_of(row.id()), decision));
     }
 

@@ -240,8 +240,10 @@ pub(super) fn check_retry(
     tx: &mut Tx<'_>,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let row = event.id.and_then(|id| policy.decision_row(tx.store(), &id));
-    row.map(|row| previous_decision(&policy.event, event, row, tx.now_us())).transpose()
+    let now_us = tx.now_us();
+    let store = tx.store();
+    let row = event.id.and_then(|id| policy.decision_row(store, &id));
+    row.map(|row| previous_decision(&policy.event, event, store, row, now_us)).transpose()
 }
 
 /// Like [`check_retry`], but also fails if an event in another partition than `home` has the ID.
@@ -253,25 +255,35 @@ pub(super) fn check_retry_everywhere(
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let Some(id) = event.id else { return Ok(None) };
     let partitions = Partitions::all(tx, &policy.sources);
-    let find = |partition: usize| policy.decision_row(partitions.store(partition), &id);
+    let candidates = decision_ids::locate(policy, &partitions, &id);
+    if candidates.is_empty() {
+        return Ok(None);
+    }
+
+    let find = |partition: usize| {
+        let store = partitions.store(partition);
+        Some((store, policy.decision_row(store, &id)?))
+    };
 
     // A retry has the same key, so it is found at home without involving another partition.
     let mut found = find(home);
     if found.is_none() && policy.checks_ids_globally() {
-        let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
-        found = others.iter().map(usize::from).find_map(find);
+        found = partitions.require(candidates).iter().map(usize::from).find_map(find);
     }
 
-    found.map(|row| previous_decision(&policy.event, event, row, partitions.now_us)).transpose()
+    found
+        .map(|(store, row)| previous_decision(&policy.event, event, store, row, partitions.now_us))
+        .transpose()
 }
 
 fn previous_decision(
     event_table: &EventTable,
     event: &Event,
+    store: &Store,
     row: DecisionRow<'_>,
     now_us: i64,
 ) -> Result<Box<IdentifiedDecision<'static>>, Abort> {
-    let mut stored = StoredDecision::read(row.decision())?.into_owned();
+    let mut stored = StoredDecision::from_row(row, store)?.into_owned();
     let values = stored.event_for(event_table);
 
     let parameter_count = event_table.parameters.len();
@@ -448,12 +460,12 @@ fn persist(
         output_rows::insert_row(&mut tx, *stream, column_sources, decided, scratch)?;
     }
 
-    policy.insert_decision(tx.store_mut(), id, decision)?;
+    policy.insert_decision(partitions, home, id, decision)?;
 
     // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
+    let mut tx = partitions.at(home);
     output_rows::set_timers(policy, &mut tx, id)?;
     output_rows::queue_review(policy, &mut tx, home, decided)?;
-    decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;
 

@@ -1,7 +1,8 @@
 //! Decision ID tables, which find a decision by ID without searching every partition.
 //!
 //! Each row is stored in the partition of its ID, and names the partition of the decision by a ring token.
-//! The token is NULL if the ID has been used in several places. A row may outlive its decision.
+//! The token is NULL if the ID has been used in several places. A row may outlive its decision, but never
+//! expires before it. An ID that a complete table lacks is therefore new, and needs no other probe.
 
 use super::{
     backfill, retention,
@@ -60,15 +61,16 @@ pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId)
 }
 
 /// Records that partition `home` holds a decision, if its event table has an ID table. This is idempotent.
-pub fn record(
+/// Returns whether that table proves the ID to be new.
+pub(super) fn record(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     home: usize,
     id: &DecisionId,
     decision: &StoredDecision<'_>,
-) -> Result<(), Abort> {
+) -> Result<bool, Abort> {
     let Some((table, ring)) = policy.trigger.routing.decision_ids.zip(partitions.ring()) else {
-        return Ok(());
+        return Ok(false);
     };
 
     // A token that does not lead to `home` would hide the decision. NULL makes lookups search everywhere.
@@ -86,7 +88,8 @@ pub fn record(
     // Almost every ID is new, so the insert doubles as the lookup.
     match dynamic::insert(store, table, &row, now_us) {
         Err(DynamicError::Write(WriteError::Duplicate { .. })) => {}
-        other => return Ok(other?),
+        Err(error) => return Err(error.into()),
+        Ok(()) => return Ok(!backfill::is_pending(&policy.sources, store, table)),
     }
 
     let existing = dynamic::find(store, table, &row[..1])?.expect("the insert found a duplicate");
@@ -99,7 +102,8 @@ pub fn record(
         row[HOME] = Value::Null;
     }
 
-    Ok(dynamic::upsert(store, table, &row, &[], now_us)?)
+    dynamic::upsert(store, table, &row, &[], now_us)?;
+    Ok(false)
 }
 
 /// Removes the ID of an erased decision, unless another partition has a decision with the same ID.

@@ -131,7 +131,7 @@ impl LabelLogs for StoredLogs<'_> {
 
     fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, _: RowRef<'_>) -> Vec<LabelRecord<'a>> {
         let row = self.tables.decision_row(store, id);
-        let header = row.and_then(|row| DecisionHeader::read(row.decision()).ok());
+        let header = row.and_then(|row| DecisionHeader::from_row(row, store).ok());
         header.and_then(|header| header.extras().ok()).map_or_else(Vec::new, |extras| extras.labels)
     }
 }

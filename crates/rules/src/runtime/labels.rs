@@ -449,7 +449,8 @@ pub fn log_label(
     // `decision` has been converted to the current columns, so it must not be written back.
     let Some(stored) = policy.decision_row(store, id) else { return Ok(None) };
     let ttl_base = Value::Timestamp(stored.ttl_base());
-    let mut stored: StoredDecision<'_> = StoredDecision::read(stored.decision())?.into_owned();
+    let layout = Value::BigInt(stored.layout());
+    let mut stored: StoredDecision<'_> = StoredDecision::from_row(stored, store)?.into_owned();
     let mut horizon = Horizon::NONE;
     let log = &mut stored.extras.labels;
 
@@ -476,11 +477,12 @@ pub fn log_label(
     relabel(policy, partitions, (home, known), column, latest)?;
 
     let mut bytes = Vec::new();
-    stored.write(&mut bytes);
+    stored.write_body(&mut bytes);
     let row = [
         Value::Varbinary(id.to_vec()),
         Value::Timestamp(stored.decided_us),
         ttl_base,
+        layout,
         Value::Varbinary(bytes),
     ];
     dynamic::upsert(partitions.store_mut(home), policy.sources.records.decisions, &row, &[], now_us)?;

@@ -8,7 +8,7 @@ use tollgate_procedures::{
     transaction::Tx,
 };
 use tollgate_schema::value::Value;
-use tollgate_storage::{dynamic, typed::Access};
+use tollgate_storage::{KeyCheck, dynamic, typed::Access};
 
 pub(crate) fn alert(
     outputs: &Outputs,
@@ -27,7 +27,7 @@ pub fn insert_row(
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let now_us = tx.now_us();
-    Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
+    Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, KeyCheck::Full, |position, column| {
         match column_sources.get(position) {
             Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
             Some(&ColumnSource::Output(OutputField::Computed(key, column_type))) => {

@@ -165,7 +165,7 @@ pub fn rebase_step(policies: &Policies, tx: &mut Tx<'_>, rows_max: usize) -> Res
         last_us = Some(row.at());
 
         // The policy may have been renamed or moved to another table.
-        let mut decision = StoredDecision::read(row.decision())?;
+        let mut decision = StoredDecision::from_row(row, store)?;
         let by_name = writers(policies, decisions)
             .find(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack);
         let policy = by_name.unwrap_or(first);

@@ -54,13 +54,14 @@ impl Policy {
         Some(footprint)
     }
 
-    /// Visits the lookups of a decision at `now_us` that may have to read from disk.
+    /// Visits the lookups of a decision at `now_us` that may have to read from disk. `visit` returns whether
+    /// a lookup does.
     pub fn visit_reads(
         &self,
         ring: &Ring,
         parameters: &[u8],
         now_us: i64,
-        mut visit: impl FnMut(KeyRead<'_>),
+        mut visit: impl FnMut(KeyRead<'_>) -> bool,
     ) {
         let routing = &self.trigger.routing;
         self.with_event(ring, parameters, now_us, |event, home| {
@@ -74,12 +75,15 @@ impl Policy {
             }
 
             let Some(id) = event.id else { return };
-            let decisions = (home, self.sources.records.decisions);
-            let ids = routing.decision_ids.map(|table| (ring.partition_of_bytes(&id), table));
-
             let key = &Value::Varbinary(id.to_vec());
-            for (partition, table) in [decisions].into_iter().chain(ids) {
-                visit(KeyRead { partition, table, key, times: i64::MIN..=i64::MAX });
+            let mut probe =
+                |partition, table| visit(KeyRead { partition, table, key, times: i64::MIN..=i64::MAX });
+
+            // Only a known ID has a decision. A local policy's ID table may still be incomplete.
+            let may_be_known =
+                routing.decision_ids.is_none_or(|table| probe(ring.partition_of_bytes(&id), table));
+            if may_be_known || !self.checks_ids_globally() {
+                probe(home, self.sources.records.decisions);
             }
         });
     }

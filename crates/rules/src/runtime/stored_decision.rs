@@ -1,17 +1,23 @@
-//! The storage format of a decision: the event, the observed values and the result. A decision is written
-//! once and read for as long as the event's row is retained, so any format change requires a new version. It
-//! is encoded as a parameter set, in which each value carries its type.
+//! The storage format of a decision: the event, the observed values and the result.
+//!
+//! An encoded decision consists of its *layout*, its time and its *body*. Messages and temporary files hold
+//! all three. A row holds only the ID of the layout, which it shares with other decisions.
 
+mod encoding;
+mod layout;
 mod outline;
 
+pub(crate) use layout::Layout;
+pub use layout::Layouts;
 pub use outline::DecisionOutline;
 
-use crate::model::{DecisionId, Evaluation, EventTable, Ruleset, Texts};
+use crate::model::{DecisionId, Evaluation, EventTable, Ruleset};
+use encoding::{Fields, put_bytes, put_integer, put_number, put_optional, put_texts, put_value};
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
 use tollgate_procedures::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use tollgate_schema::{
-    codec::{ParamReader, ParamWriter, code},
+    decision_tables::DecisionRow,
     record::is_of_type,
     types::Type,
     value::{Value, convert},
@@ -27,7 +33,7 @@ pub struct StoredDecision<'a> {
     pub decided_us: i64,
     /// The event time, in microseconds since the Unix epoch.
     pub at_us: i64,
-    /// The event's values.
+    /// The event's values. Its row cannot supply them, because SQL can change or delete the row.
     pub event: Vec<Value>,
     /// The concatenated 4-byte hashes of the column names, parallel to `event`.
     pub columns: Cow<'a, [u8]>,
@@ -37,12 +43,7 @@ pub struct StoredDecision<'a> {
     pub extras: DecisionExtras<'a>,
 }
 
-const VERSION: i8 = 1;
-
-/// The reserved column hash that identifies the extras among the event's values.
-const EXTRAS_HASH: [u8; HASH_BYTES] = [0; HASH_BYTES];
-
-/// Optional data that most decisions lack. It is encoded as an extra event value.
+/// Optional data that most decisions lack.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DecisionExtras<'a> {
     /// Rules that matched but had no effect, because they were suppressed or demoted.
@@ -143,7 +144,7 @@ pub(crate) fn column_hashes(names: &[String]) -> Vec<u8> {
 
 /// The error for bytes that cannot be decoded as a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot decode stored decision: it is corrupt or was written by a newer version")]
+#[error("cannot decode stored decision: it is corrupt")]
 pub struct DecisionDecodeError;
 
 impl StoredDecision<'_> {
@@ -205,43 +206,35 @@ impl StoredDecision<'_> {
 
     /// Appends the encoded decision to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let evaluation = &self.evaluation;
-        let mut writer = ParamWriter::new(out);
-        writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
-        writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
+        layout::write(out, &self.pack, &self.policy, self.ruleset, &self.columns);
+        out.extend_from_slice(&self.decided_us.to_le_bytes());
+        self.write_body(out);
+    }
 
-        // The extras are the last event value, and a reserved hash at the end of the columns marks them.
-        let has_extras = !self.extras.is_empty();
-        writer.put_i16(self.event.len() as i16 + i16::from(has_extras));
+    pub(crate) fn write_body(&self, out: &mut Vec<u8>) {
+        // Data files omit this time if it equals that of the row, which requires its full width.
+        out.extend_from_slice(&self.at_us.to_le_bytes());
+        put_bytes(out, &self.extras.to_bytes(self.at_us));
+
+        put_number(out, self.event.len() as u64);
         for value in &self.event {
-            writer.put_value(value);
+            put_value(out, value, self.at_us);
         }
 
-        if has_extras {
-            writer.put_bytes(&self.extras.to_bytes()).put_bytes(&[&self.columns[..], &EXTRAS_HASH].concat())
-        } else {
-            writer.put_bytes(&self.columns)
-        };
-
-        writer.put_bytes(&self.observations);
-        writer.put_i8(evaluation.outcome as i8).put_str(&evaluation.action);
-        match evaluation.score {
-            Some(score) => writer.put_i16(score),
-            None => writer.put_null(),
-        };
+        // The searchable fields come first, so that an outline can stop after them.
+        let evaluation = &self.evaluation;
+        out.push(evaluation.outcome as u8);
+        put_bytes(out, evaluation.action.as_bytes());
+        put_value(out, &evaluation.score.map_or(Value::Null, Value::SmallInt), 0);
+        put_texts(out, evaluation.rules.iter());
 
         for text in [&evaluation.level, &evaluation.severity, &evaluation.customer] {
-            match text {
-                Some(text) => writer.put_str(text),
-                None => writer.put_null(),
-            };
+            put_optional(out, text.as_deref());
         }
-
-        writer.put_i8(evaluation.coverage);
-        write_texts(&mut writer, evaluation.rules.iter());
-        write_texts(&mut writer, evaluation.reasons.iter());
-        write_texts(&mut writer, evaluation.advice.iter());
-        writer.finish();
+        put_integer(out, evaluation.coverage.into());
+        put_texts(out, evaluation.reasons.iter());
+        put_texts(out, evaluation.advice.iter());
+        put_bytes(out, &self.observations);
     }
 
     pub fn into_owned(self) -> StoredDecision<'static> {
@@ -286,10 +279,17 @@ impl StoredDecision<'_> {
         }
     }
 
-    /// Decodes a decision. Strings borrow from `bytes` where possible, because backtests and reports decode
-    /// millions of decisions.
+    /// Reverses [`StoredDecision::write`].
     pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, DecisionDecodeError> {
-        DecisionHeader::read(bytes)?.into_decision().ok_or(DecisionDecodeError)
+        DecisionHeader::read(bytes)?.decode()
+    }
+
+    /// Decodes a row of a decision table.
+    pub fn from_row<'a>(
+        row: DecisionRow<'a>,
+        layouts: &'a (impl Layouts + ?Sized),
+    ) -> Result<StoredDecision<'a>, DecisionDecodeError> {
+        DecisionHeader::from_row(row, layouts)?.decode()
     }
 }
 
@@ -301,130 +301,116 @@ pub struct DecisionHeader<'a> {
     pub ruleset: Ruleset,
     pub(crate) decided_us: i64,
     pub at_us: i64,
-    /// The number of event values. [`DecisionExtras`] counts as one.
-    count: usize,
-    /// The undecoded remainder, starting with the event values.
-    rest: Values<'a>,
+    /// Slices whose concatenation is the input of [`StoredDecision::read`].
+    pub parts: [&'a [u8]; 3],
+    columns: &'a [u8],
+    extras: &'a [u8],
+    /// The undecoded remainder, starting with the list of event values.
+    rest: Fields<'a>,
 }
 
 impl<'a> DecisionHeader<'a> {
+    /// Decodes the start of the output of [`StoredDecision::write`].
     #[inline(always)]
     pub fn read(bytes: &'a [u8]) -> Result<DecisionHeader<'a>, DecisionDecodeError> {
-        Values::new(bytes).and_then(Values::header).ok_or(DecisionDecodeError)
+        DecisionHeader::parse(bytes, None).ok_or(DecisionDecodeError)
+    }
+
+    /// Decodes the start of a row of a decision table.
+    #[inline(always)]
+    pub fn from_row(
+        row: DecisionRow<'a>,
+        layouts: &'a (impl Layouts + ?Sized),
+    ) -> Result<DecisionHeader<'a>, DecisionDecodeError> {
+        let layout = layouts.decision_layout(row.layout()).ok_or(DecisionDecodeError)?;
+        DecisionHeader::parse(layout, Some(row)).ok_or(DecisionDecodeError)
+    }
+
+    /// Decodes the layout at the start of `bytes`. The time and the body follow it unless there is a `row`.
+    #[inline(always)]
+    fn parse(bytes: &'a [u8], row: Option<DecisionRow<'a>>) -> Option<DecisionHeader<'a>> {
+        let mut fields = Fields(bytes);
+        let pack = fields.text()?;
+        let policy = fields.text()?;
+        let ruleset = Ruleset(fields.fixed()?);
+        let columns = fields.bytes()?;
+
+        let (time, body) = match row {
+            Some(row) => (&row.0.fixed[..size_of::<i64>()], row.body()),
+            None => fields.0.split_at_checked(size_of::<i64>())?,
+        };
+        let parts = [&bytes[..bytes.len() - fields.0.len()], time, body];
+        let decided_us = Fields(time).fixed()?;
+
+        let mut rest = Fields(body);
+        let at_us = rest.fixed()?;
+        let extras = rest.bytes()?;
+        Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, parts, columns, extras, rest })
     }
 
     /// Returns the event value at `position` in the current layout of `table`, without type conversion.
     /// Returns NULL if the stored event lacks the column.
     pub fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, DecisionDecodeError> {
-        // The column hashes follow the values, so skip those first and then return to the wanted one.
-        let columns = self
-            .values_from(self.count)
-            .and_then(|mut rest| rest.0.take_bytes())
-            .ok_or(DecisionDecodeError)?;
+        let hash = table.columns.chunks(HASH_BYTES).nth(position);
+        let Some(index) = hash.and_then(|hash| column_index(self.columns, hash)) else {
+            return Ok(Value::Null);
+        };
+        self.value(index).ok_or(DecisionDecodeError)
+    }
 
-        match table.columns.chunks(HASH_BYTES).nth(position).and_then(|hash| column_index(columns, hash)) {
-            Some(index) => {
-                self.values_from(index).and_then(|mut rest| rest.value()).ok_or(DecisionDecodeError)
-            }
-            None => Ok(Value::Null),
+    fn value(&self, index: usize) -> Option<Value> {
+        let mut rest = self.rest;
+        rest.count().filter(|count| index < *count)?;
+        for _ in 0..index {
+            rest.value(self.at_us)?;
         }
+
+        rest.value(self.at_us)?.to_value()
     }
 
     /// Decodes only the extras.
+    #[inline]
     pub fn extras(&self) -> Result<DecisionExtras<'a>, DecisionDecodeError> {
-        let read = || {
-            let mut rest = self.values_from(self.count.saturating_sub(1))?.0;
-            match rest.take_bytes() {
-                Some(last) if rest.take_bytes()?.ends_with(&EXTRAS_HASH) => Values::new(last)?.extras(),
-                _ => Some(DecisionExtras::default()),
-            }
-        };
+        if self.extras.is_empty() {
+            return Ok(DecisionExtras::default());
+        }
 
-        read().ok_or(DecisionDecodeError)
+        DecisionExtras::read(Fields(self.extras), self.at_us).ok_or(DecisionDecodeError)
     }
 
-    /// Decodes the rest of the decision.
-    #[inline(always)]
-    fn into_decision(self) -> Option<StoredDecision<'a>> {
-        let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
-
-        let mut event = (0..count).map(|_| Value::Null).collect::<Vec<_>>();
-
-        // The last value may be the extras, which borrow from the input, so keep its original bytes.
-        let mut last = None;
-        for value in &mut event {
-            last = rest.0.take_bytes();
-            match last {
-                Some(bytes) => *value = Value::Varbinary(bytes.to_vec()),
-                None => rest.value_into(value)?,
-            }
-        }
-
-        let columns = rest.0.take_bytes()?;
-        let observations = rest.0.take_bytes()?;
-        let outcome = rest.outcome()?;
-        let action = rest.text()?;
-        let score = if rest.0.take_null() { None } else { Some(i16::try_from(rest.integer()?).ok()?) };
-
-        let level = rest.optional()?;
-        let severity = rest.optional()?;
-        let customer = rest.optional()?;
-        let coverage = i8::try_from(rest.integer()?).ok()?;
-        let rules = rest.list(Values::text)?;
-        let reasons = rest.texts()?;
-        let advice = rest.texts()?;
-
-        // The extras, if any, were read as the last event value.
-        let (columns, extras) = match (columns.strip_suffix(&EXTRAS_HASH), last) {
-            (Some(columns), Some(bytes)) => {
-                event.pop();
-                (columns, Values::new(bytes)?.extras()?)
-            }
-            _ => (columns, DecisionExtras::default()),
-        };
-
-        if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
-            return None;
-        }
-
-        let evaluation = Evaluation {
-            outcome,
-            action,
-            score,
-            level,
-            severity,
-            coverage,
-            rules,
-            reasons,
-            advice,
-            customer,
-        };
-
-        Some(StoredDecision {
-            policy,
-            pack,
-            ruleset,
-            decided_us,
-            at_us,
-            event,
-            columns: columns.into(),
-            observations: observations.into(),
-            evaluation,
-            extras,
-        })
+    /// Decodes the whole decision. Strings are borrowed where possible.
+    pub fn decode(&self) -> Result<StoredDecision<'a>, DecisionDecodeError> {
+        self.decision().ok_or(DecisionDecodeError)
     }
 
-    /// Returns a reader positioned at the event value with this index.
     #[inline(always)]
-    fn values_from(&self, index: usize) -> Option<Values<'a>> {
-        let mut values = self.rest.0;
-        for _ in 0..index {
-            // Try the fast paths for common types before the general decoder.
-            if values.take_integer().is_none() && values.take_timestamp().is_none() {
-                values.next_param().ok()??;
-            }
-        }
-        Some(Values(values))
+    fn decision(&self) -> Option<StoredDecision<'a>> {
+        let mut rest = self.rest;
+        let decision = StoredDecision {
+            policy: self.policy.clone(),
+            pack: self.pack.clone(),
+            ruleset: self.ruleset,
+            decided_us: self.decided_us,
+            at_us: self.at_us,
+            columns: self.columns.into(),
+            extras: self.extras().ok()?,
+            event: rest.list(|fields| fields.value(self.at_us)?.to_value())?,
+            evaluation: Evaluation {
+                outcome: rest.outcome()?,
+                action: rest.text()?,
+                score: rest.value(0)?.as_integer().map(|score| score as i16),
+                rules: rest.list(Fields::text)?,
+                level: rest.optional()?,
+                severity: rest.optional()?,
+                customer: rest.optional()?,
+                coverage: rest.integer()?.try_into().ok()?,
+                reasons: rest.texts()?,
+                advice: rest.texts()?,
+            },
+            observations: rest.bytes()?.into(),
+        };
+
+        rest.0.is_empty().then_some(decision)
     }
 }
 
@@ -433,7 +419,7 @@ fn column_index(columns: &[u8], hash: &[u8]) -> Option<usize> {
     columns.as_chunks::<HASH_BYTES>().0.iter().position(|known| known == hash)
 }
 
-impl DecisionExtras<'_> {
+impl<'a> DecisionExtras<'a> {
     fn is_empty(&self) -> bool {
         self.muted.is_empty()
             && self.row_values.is_empty()
@@ -443,203 +429,95 @@ impl DecisionExtras<'_> {
             && self.labels.is_empty()
     }
 
-    fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(64);
-        let mut writer = ParamWriter::new(&mut bytes);
-        write_texts(&mut writer, self.muted.iter());
+    fn to_bytes(&self, at_us: i64) -> Vec<u8> {
+        if self.is_empty() {
+            return Vec::new();
+        }
 
-        writer.put_i16(self.row_values.len() as i16);
+        let mut bytes = Vec::with_capacity(64);
+        let out = &mut bytes;
+        put_texts(out, self.muted.iter());
+
+        put_number(out, self.row_values.len() as u64);
         for (hash, value) in &self.row_values {
-            writer.put_i64(*hash).put_i8(value.is_some().into());
+            put_integer(out, *hash);
+            out.push(value.is_some().into());
             if let Some(value) = value {
-                writer.put_value(value);
+                put_value(out, value, at_us);
             }
         }
 
-        writer.put_i8(self.shadow.is_some().into());
+        out.push(self.shadow.is_some().into());
         if let Some(shadow) = &self.shadow {
-            writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
-            write_texts(&mut writer, shadow.rules.iter());
+            put_integer(out, shadow.ruleset.0);
+            out.push(shadow.outcome as u8);
+            put_bytes(out, shadow.action.as_bytes());
+            put_texts(out, shadow.rules.iter());
         }
 
-        writer.put_i16(self.computed.len() as i16);
+        put_number(out, self.computed.len() as u64);
         for (key, value) in &self.computed {
-            writer.put_i64(*key).put_value(value);
+            put_integer(out, *key);
+            put_value(out, value, at_us);
         }
 
-        writer.put_i8(self.import.is_some().into());
+        out.push(self.import.is_some().into());
         if let Some(import) = self.import {
-            writer.put_i64(import.imported_us).put_i32(import.position).put_i8(import.is_adopted.into());
+            put_integer(out, import.imported_us);
+            put_integer(out, import.position.into());
+            out.push(import.is_adopted.into());
         }
 
-        writer.put_i16(self.labels.len() as i16);
+        put_number(out, self.labels.len() as u64);
         for record in &self.labels {
-            writer.put_str(&record.column).put_value(&record.label.as_deref().into());
-            writer.put_i64(record.recorded_us).put_value(&record.known_us.into());
-            writer.put_i8(record.is_imported.into());
+            put_bytes(out, record.column.as_bytes());
+            put_optional(out, record.label.as_deref());
+            put_integer(out, record.recorded_us);
+            put_value(out, &record.known_us.into(), 0);
+            out.push(record.is_imported.into());
         }
 
-        writer.finish();
         bytes
     }
-}
 
-#[inline(always)]
-fn write_texts(writer: &mut ParamWriter<'_>, texts: impl ExactSizeIterator<Item = impl AsRef<str>>) {
-    writer.put_i16(texts.len() as i16);
-    for text in texts {
-        writer.put_str(text.as_ref());
+    fn read(mut fields: Fields<'a>, at_us: i64) -> Option<DecisionExtras<'a>> {
+        let value = |fields: &mut Fields<'a>| fields.value(at_us)?.to_value();
+
+        Some(DecisionExtras {
+            muted: fields.list(Fields::text)?,
+            row_values: fields.list(|fields| Some((fields.integer()?, fields.if_present(value)?)))?,
+            shadow: fields.if_present(|fields| {
+                Some(ShadowEvaluation {
+                    ruleset: Ruleset(fields.integer()?),
+                    outcome: fields.outcome()?,
+                    action: fields.text()?,
+                    rules: fields.list(Fields::text)?,
+                })
+            })?,
+            computed: fields.list(|fields| Some((fields.integer()?, value(fields)?)))?,
+            import: fields.if_present(|fields| {
+                Some(ImportOrigin {
+                    imported_us: fields.integer()?,
+                    position: fields.integer()?.try_into().ok()?,
+                    is_adopted: fields.flag()?,
+                })
+            })?,
+            labels: fields.list(|fields| {
+                Some(LabelRecord {
+                    column: fields.text()?,
+                    label: fields.optional()?,
+                    recorded_us: fields.integer()?,
+                    known_us: fields.value(0)?.as_integer(),
+                    is_imported: fields.flag()?,
+                })
+            })?,
+        })
     }
 }
 
 impl From<DecisionDecodeError> for Abort {
     fn from(error: DecisionDecodeError) -> Abort {
         Abort::Internal(error.to_string())
-    }
-}
-
-/// A sequential reader over a parameter set.
-#[derive(Clone, Copy)]
-struct Values<'a>(ParamReader<'a>);
-
-impl<'a> Values<'a> {
-    fn new(bytes: &'a [u8]) -> Option<Values<'a>> {
-        ParamReader::new(bytes).ok().map(Values)
-    }
-
-    #[inline(always)]
-    fn header(mut self) -> Option<DecisionHeader<'a>> {
-        if self.integer()? != i64::from(VERSION) {
-            return None;
-        }
-
-        let pack = self.text()?;
-        let policy = self.text()?;
-        let ruleset = Ruleset(self.integer()?);
-        let decided_us = self.integer()?;
-        let at_us = self.integer()?;
-        let count = self.count()?;
-
-        Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, rest: self })
-    }
-
-    fn extras(&mut self) -> Option<DecisionExtras<'a>> {
-        let muted = self.list(Values::text)?;
-        let row_values = self.list(|values| Some((values.integer()?, values.if_present(Values::value)?)))?;
-        let shadow = self.if_present(|values| {
-            let ruleset = Ruleset(values.integer()?);
-            let outcome = values.outcome()?;
-            Some(ShadowEvaluation {
-                ruleset,
-                outcome,
-                action: values.text()?,
-                rules: values.list(Values::text)?,
-            })
-        })?;
-
-        let computed = self.list(|values| Some((values.integer()?, values.value()?)))?;
-        let import = self.if_present(Values::import)?;
-        let labels = self.list(Values::label)?;
-        Some(DecisionExtras { muted, row_values, shadow, computed, import, labels })
-    }
-
-    fn import(&mut self) -> Option<ImportOrigin> {
-        let imported_us = self.integer()?;
-        let position = self.integer()?.try_into().ok()?;
-        Some(ImportOrigin { imported_us, position, is_adopted: self.integer()? != 0 })
-    }
-
-    fn label(&mut self) -> Option<LabelRecord<'a>> {
-        let column = self.text()?;
-        let label = self.optional()?;
-        let recorded_us = self.integer()?;
-        let known_us = self.value()?.as_integer();
-        Some(LabelRecord { column, label, recorded_us, known_us, is_imported: self.integer()? != 0 })
-    }
-
-    #[inline(always)]
-    fn outcome(&mut self) -> Option<Outcome> {
-        Outcome::ALL.get(usize::try_from(self.integer()?).ok()?).copied()
-    }
-
-    fn if_present<T>(&mut self, item: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
-        if self.integer()? == 0 { Some(None) } else { item(self).map(Some) }
-    }
-
-    #[inline(always)]
-    fn value(&mut self) -> Option<Value> {
-        let mut value = Value::Null;
-        self.value_into(&mut value)?;
-        Some(value)
-    }
-
-    /// Decodes a value in place, which is several times faster than constructing and moving it.
-    #[inline(always)]
-    fn value_into(&mut self, value: &mut Value) -> Option<()> {
-        let code = self.0.rest().first()?.cast_signed();
-        if matches!(code, code::INTEGER | code::BIGINT)
-            && let Some(number) = self.integer()
-        {
-            match code {
-                code::INTEGER => *value = Value::Integer(number as i32),
-                _ => *value = Value::BigInt(number),
-            }
-        } else if let Some(micros) = self.0.take_timestamp() {
-            *value = Value::Timestamp(micros);
-        } else if let Some(text) = self.0.take_str() {
-            *value = Value::Varchar(text.to_owned());
-        } else {
-            // Borrow a copy, so that the reader itself can stay in registers.
-            let mut reader = self.0;
-            *value = reader.next_param().ok()??.to_value()?;
-            self.0 = reader;
-        }
-
-        Some(())
-    }
-
-    #[inline(always)]
-    fn integer(&mut self) -> Option<i64> {
-        self.0.take_integer()
-    }
-
-    #[inline(always)]
-    fn text(&mut self) -> Option<Cow<'a, str>> {
-        self.0.take_str().map(Cow::from)
-    }
-
-    #[inline(always)]
-    fn texts(&mut self) -> Option<Texts> {
-        let count = self.count()?;
-        let mut texts = Texts::with_capacity(count);
-        for _ in 0..count {
-            texts.push(self.0.take_str()?);
-        }
-
-        Some(texts)
-    }
-
-    #[inline(always)]
-    fn optional(&mut self) -> Option<Option<Cow<'a, str>>> {
-        if self.0.take_null() { Some(None) } else { self.text().map(Some) }
-    }
-
-    /// Reads a list length. Each item takes at least one byte, so a corrupt length is rejected before
-    /// anything is allocated.
-    #[inline(always)]
-    fn count(&mut self) -> Option<usize> {
-        usize::try_from(self.integer()?).ok().filter(|count| *count <= self.0.rest().len())
-    }
-
-    #[inline(always)]
-    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let count = self.count()?;
-        let mut items = Vec::with_capacity(count);
-        for _ in 0..count {
-            items.push(item(self)?);
-        }
-
-        Some(items)
     }
 }
 
@@ -652,7 +530,9 @@ pub struct IdentifiedDecision<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::Texts;
     use proptest::prelude::*;
+    use tollgate_schema::value::Decimal;
 
     fn decision() -> StoredDecision<'static> {
         StoredDecision {
@@ -727,6 +607,11 @@ mod tests {
             Null,
             "é".into(),
             Varbinary(vec![7]),
+            BigInt(i64::MAX),
+            Timestamp(-i64::MAX),
+            Value::Decimal(Decimal(-5)),
+            Value::Decimal(Decimal(i128::MAX)),
+            Value::Varchar("long".repeat(99)),
         ];
 
         let decision = StoredDecision { event, ..decision() };
@@ -734,7 +619,7 @@ mod tests {
         decision.write(&mut bytes);
 
         let header = DecisionHeader::read(&bytes).unwrap();
-        let found: Option<Vec<_>> = (0..9).map(|index| header.values_from(index)?.value()).collect();
+        let found: Option<Vec<_>> = (0..decision.event.len()).map(|index| header.value(index)).collect();
         assert_eq!(found.as_ref(), Some(&decision.event));
         assert_eq!(StoredDecision::read(&bytes), Ok(decision));
     }
@@ -747,7 +632,7 @@ mod tests {
             let index = index % bytes.len();
             bytes[index] = byte;
             let _ = StoredDecision::read(&bytes);
-            let _ = DecisionHeader::read(&bytes).map(|header| header.values_from(header.count));
+            let _ = DecisionHeader::read(&bytes).map(|header| header.value(2));
         }
     }
 }

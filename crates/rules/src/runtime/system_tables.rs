@@ -3,6 +3,7 @@
 
 use super::{
     buffers::with_key,
+    decision_ids,
     inputs::Stores,
     retention, shared_lists,
     stored_decision::{IdentifiedDecision, StoredDecision},
@@ -12,7 +13,7 @@ use smallvec::SmallVec;
 use std::ops::Bound;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::TollgateLists,
+    builtin::tables::{TollgateLayouts, TollgateLists},
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
     transaction::{MultiTx, Tx},
@@ -20,7 +21,7 @@ use tollgate_procedures::{
 use tollgate_schema::{
     catalog::TableId, decision_tables::DecisionRow, ring::Ring, row::RowRef, types::Type, value::Value,
 };
-use tollgate_storage::{DeliveryError, KeyTag, Store, deliver_copies, dynamic, key};
+use tollgate_storage::{DeliveryError, KeyCheck, KeyTag, Store, deliver_copies, dynamic, key};
 
 impl Policy {
     /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
@@ -33,26 +34,41 @@ impl Policy {
         store.prefetch_key(self.sources.records.decisions, tag);
     }
 
-    /// Encodes a decision directly into a new row.
+    /// Stores a decision of this policy version in partition `home`, and records its ID.
     pub fn insert_decision(
         &self,
-        store: &mut Store,
+        partitions: &mut Partitions<'_, '_>,
+        home: usize,
         id: &DecisionId,
         decision: &StoredDecision<'_>,
     ) -> Result<(), Abort> {
+        debug_assert_eq!(*decision.columns, *self.event.columns, "the event must match the layout");
+
+        let is_new = decision_ids::record(self, partitions, home, id, decision)?;
+        let check = if is_new { KeyCheck::MemoryOnly } else { KeyCheck::Full };
+        let store = partitions.store_mut(home);
+        self.layout.store(store, self.sources.system_tables.table_id(TollgateLayouts::ID))?;
+
         let late_us = retention::lateness_us(self, decision);
         super::orphans::record_lateness(store, &self.sources.system_tables, &self.event.table_name, late_us)?;
 
         let now_us = decision.decided_us;
-        Ok(dynamic::insert_columns(store, self.sources.records.decisions, now_us, |position, writer| {
-            debug_assert_eq!(writer.column.name, ["ID", "AT", "TTL_BASE", "DECISION"][position]);
-            match position {
-                0 => writer.put_binary(|out| out.extend_from_slice(id)),
-                1 => writer.put_value(&Value::Timestamp(now_us)),
-                2 => writer.put_value(&Value::Timestamp(retention::base_us(self, decision))),
-                _ => writer.put_binary(|out| decision.write(out)),
-            }
-        })?)
+        Ok(dynamic::insert_columns(
+            store,
+            self.sources.records.decisions,
+            now_us,
+            check,
+            |position, writer| {
+                debug_assert_eq!(writer.column.name, ["ID", "AT", "TTL_BASE", "LAYOUT", "BODY"][position]);
+                match position {
+                    0 => writer.put_binary(|out| out.extend_from_slice(id)),
+                    1 => writer.put_value(&Value::Timestamp(now_us)),
+                    2 => writer.put_value(&Value::Timestamp(retention::base_us(self, decision))),
+                    3 => writer.put_value(&Value::BigInt(self.layout.id)),
+                    _ => writer.put_binary(|out| decision.write_body(out)),
+                }
+            },
+        )?)
     }
 
     /// Looks up a decision on an event of the policy's table.
@@ -70,7 +86,7 @@ impl SystemTables {
     /// Looks up and decodes a decision on an event of any table.
     pub fn decision(&self, store: &Store, id: &DecisionId) -> Result<Option<StoredDecision<'static>>, Abort> {
         let Some(row) = self.decision_row(store, id) else { return Ok(None) };
-        Ok(Some(StoredDecision::read(row.decision())?.into_owned()))
+        Ok(Some(StoredDecision::from_row(row, store)?.into_owned()))
     }
 }
 

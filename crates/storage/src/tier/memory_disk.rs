@@ -20,6 +20,7 @@ struct State {
     fails_reads: bool,
     fails_writes: bool,
     reads: u64,
+    probes: u64,
 }
 
 impl MemoryDisk {
@@ -64,6 +65,11 @@ impl MemoryDisk {
     /// Sets whether writes fail.
     pub fn fail_writes(&self, fails: bool) {
         lock(&self.0).fails_writes = fails;
+    }
+
+    /// Returns the number of filter probes so far.
+    pub fn probes(&self) -> u64 {
+        lock(&self.0).probes
     }
 
     /// Returns the number of cursor steps so far.
@@ -124,6 +130,8 @@ impl DiskTree for Tree {
     }
 
     fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool {
+        lock(&self.disk.0).probes += 1;
+
         let later = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         later
             .take_while(|(key, _)| key.starts_with(prefix))

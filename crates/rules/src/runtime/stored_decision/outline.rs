@@ -1,6 +1,6 @@
 //! A partial decoding of a stored decision, for searching and counting. It copies no strings.
 
-use super::{DecisionDecodeError, DecisionHeader, EXTRAS_HASH, HASH_BYTES, Values, column_index};
+use super::{DecisionDecodeError, DecisionHeader, HASH_BYTES, column_index};
 use crate::model::EventTable;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -24,54 +24,27 @@ pub struct DecisionOutline<'a> {
 }
 
 impl<'a> DecisionOutline<'a> {
-    pub fn read(bytes: &'a [u8]) -> Result<DecisionOutline<'a>, DecisionDecodeError> {
-        DecisionOutline::from_header(DecisionHeader::read(bytes)?).ok_or(DecisionDecodeError)
+    pub fn new(header: &DecisionHeader<'a>) -> Result<DecisionOutline<'a>, DecisionDecodeError> {
+        DecisionOutline::parse(header).ok_or(DecisionDecodeError)
     }
 
     #[inline(always)]
-    fn from_header(header: DecisionHeader<'a>) -> Option<DecisionOutline<'a>> {
-        let DecisionHeader { pack, policy, decided_us, count, mut rest, .. } = header;
-        let mut event = Vec::with_capacity(count);
-        for _ in 0..count {
-            event.push(rest.0.next_param().ok()??);
-        }
-
-        let columns = rest.0.take_bytes()?;
-        let _observations = rest.0.take_bytes()?;
-        let outcome = rest.outcome()?;
-        let action = rest.0.take_str()?;
-        let score = if rest.0.take_null() { None } else { u8::try_from(rest.integer()?).ok() };
-
-        // Skip the level, severity, customer message and coverage.
-        rest.optional()?;
-        rest.optional()?;
-        rest.optional()?;
-        rest.integer()?;
-
-        let rules = (0..rest.count()?).map(|_| rest.0.take_str()).collect::<Option<_>>()?;
-        let mut shadow_action = None;
-        let mut is_imported = false;
-
-        if let Some(&RawParam::Varbinary(bytes)) = event.last()
-            && columns.ends_with(&EXTRAS_HASH)
-        {
-            let extras = Values::new(bytes)?.extras()?;
-            shadow_action = extras.shadow.map(|shadow| shadow.action);
-            is_imported = extras.import.is_some();
-        }
+    fn parse(header: &DecisionHeader<'a>) -> Option<DecisionOutline<'a>> {
+        let extras = header.extras().ok()?;
+        let mut rest = header.rest;
 
         Some(DecisionOutline {
-            pack,
-            policy,
-            decided_us,
-            outcome,
-            action,
-            score,
-            rules,
-            shadow_action,
-            is_imported,
-            event,
-            columns,
+            pack: header.pack.clone(),
+            policy: header.policy.clone(),
+            decided_us: header.decided_us,
+            columns: header.columns,
+            shadow_action: extras.shadow.map(|shadow| shadow.action),
+            is_imported: extras.import.is_some(),
+            event: rest.list(|fields| fields.value(header.at_us))?,
+            outcome: rest.outcome()?,
+            action: rest.str()?,
+            score: rest.value(0)?.as_integer().and_then(|score| u8::try_from(score).ok()),
+            rules: (0..rest.count()?).map(|_| rest.str()).collect::<Option<_>>()?,
         })
     }
 
