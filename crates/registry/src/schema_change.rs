@@ -25,7 +25,7 @@ use tollgate_rules::{
         path_conflicts,
     },
     model::{ListUse, Ruleset},
-    runtime::{backfill, lists, orphans, retention},
+    runtime::{backfill, holders, lists, orphans, retention},
     tiering::{self, TieringError},
 };
 use tollgate_schema::{
@@ -455,6 +455,7 @@ impl Task for SchemaChange {
             }
         }
 
+        holders::move_entries(stores, &self.policies_before, &self.after.policies())?;
         lists::deploy(stores, &self.rules.lists, self.now_us)?;
         backfill::schedule(&self.after.policies(), stores, &self.before, self.staged.inline_rows_max)?;
         Ok(vec![0])

@@ -332,7 +332,7 @@ fn reinserted_row_becomes_the_newest_of_its_timestamp_in_copies() {
 }
 
 #[test]
-fn ledger_entries_can_be_revoked_after_a_key_type_change() {
+fn ledger_entries_follow_a_key_type_change() {
     let mut pack = pack("", true);
     pack.files[0].1.push_str("\n[rewards]\ntrust = { of = 's', lasts = '9d', most = 5, most_a_day = 5 }");
     let Harness(mut database) = Harness::new(&pack);
@@ -341,16 +341,20 @@ fn ledger_entries_can_be_revoked_after_a_key_type_change() {
         database.call_system(&LedgerStatement { holding: holding(shop) }).unwrap().balance
     };
 
-    for shop in 0..16 {
+    let give = |database: &mut Database, shop: i64, points: u32| {
         let reward = LedgerAddPoints {
             holding: holding(shop),
-            points: 2,
+            points,
             lasts_us: None,
             reason: None,
             author: None,
-            idempotency_key: None,
+            idempotency_key: Some(points.to_string()),
         };
-        database.call_system(&reward).unwrap();
+        database.call_system(&reward).unwrap().balance
+    };
+
+    for shop in 0..16 {
+        give(&mut database, shop, 2);
     }
 
     alter(&mut database, "ALTER TABLE pays ALTER COLUMN shop VARCHAR(20)");
@@ -358,6 +362,8 @@ fn ledger_entries_can_be_revoked_after_a_key_type_change() {
 
     for shop in 0..16_i64 {
         assert_eq!(balance(&mut database, shop), 2);
+        assert_eq!(give(&mut database, shop, 2), 2, "a retry adds nothing");
+        assert_eq!(give(&mut database, shop, 4), 5, "the earlier entry counts toward the cap");
 
         if shop < 8 {
             let dispute = LedgerDispute {
@@ -376,4 +382,15 @@ fn ledger_entries_can_be_revoked_after_a_key_type_change() {
 
         assert_eq!(balance(&mut database, shop), 0);
     }
+
+    for shop in 16..10_001 {
+        give(&mut database, shop, 1);
+    }
+
+    let text = "ALTER TABLE pays ALTER COLUMN shop BIGINT";
+    let mut change = SchemaChange::by_ddl(database.registry(), text, database.now_us).unwrap().0;
+    let error =
+        tollgate_procedures::tasks::Task::run(&mut change, &mut Vec::from_iter(database.stores_mut()))
+            .unwrap_err();
+    assert!(error.to_string().contains("cannot change the key type of p.trust"), "{error}");
 }

@@ -120,9 +120,6 @@ fn add_reads(catalog: &Catalog, rules: &Policy, routing: &mut Routing) {
     let entities = rules.sources.entities.iter().enumerate();
     for (number, entity) in entities.filter(|(number, _)| program.reads_entity(*number)) {
         routing.keys.insert(entity.value);
-        if !entity.is_home && !entity.ledgers.is_empty() {
-            routing.holders.insert(entity.value);
-        }
 
         for (history, path) in entity.histories.iter().enumerate() {
             if !program.reads_history(number, history) || catalog.is_replicated(path.table) {

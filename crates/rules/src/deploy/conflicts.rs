@@ -262,15 +262,16 @@ fn time_column_conflict<'a>(
 /// key.
 fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
     let mut holders: Vec<(&Policy, &EntityPath)> = Vec::new();
-    for policy in pack.iter().flat_map(|policy| policy.with_follow_ups()) {
+    let versions = || pack.iter().flat_map(|policy| policy.with_follow_ups().chain(policy.shadow.as_deref()));
+    for policy in versions() {
         for (number, entity) in policy.sources.entities.iter().enumerate() {
             let is_incompatible = |other: &EntityPath| {
                 other.name == entity.name && !other.key_type.is_key_compatible(entity.key_type)
             };
 
             // Compare the types first, because checking ledger usage is slower and rarely needed.
-            if !pack.iter().flat_map(|other| &other.sources.entities).any(is_incompatible)
-                || !policy.logic.uses_ledgers_of(number)
+            if !versions().flat_map(|other| &other.sources.entities).any(is_incompatible)
+                || !policy.uses_ledgers_of(number)
             {
                 continue;
             }

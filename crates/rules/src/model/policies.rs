@@ -1,6 +1,10 @@
 //! The set of all deployed policies.
 
-use super::{matching::Matching, policy::Policy, sources::Ledger};
+use super::{
+    matching::Matching,
+    policy::Policy,
+    sources::{EntityPath, Ledger},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -63,6 +67,18 @@ impl Policies {
         let ledgers =
             self.iter().flat_map(|policy| &policy.sources.entities).flat_map(|entity| &entity.ledgers);
         ledgers.map(|ledger| (ledger.full_name.as_str(), ledger)).collect()
+    }
+
+    /// Returns each ledger with its entity, once per policy. The policies that use it come first, because
+    /// only they must agree on the key type.
+    pub(crate) fn ledger_holders(&self) -> impl Iterator<Item = (&EntityPath, &Ledger)> {
+        let used = self.iter().flat_map(|policy| policy.with_follow_ups()).flat_map(|policy| {
+            let entities = policy.sources.entities.iter().enumerate();
+            entities.filter(move |(number, _)| policy.uses_ledgers_of(*number)).map(|(_, entity)| entity)
+        });
+
+        let entities = used.chain(self.iter().flat_map(|policy| &policy.sources.entities));
+        entities.flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)))
     }
 
     /// Returns the stored names of all ledgers in use, including suppression ledgers.

@@ -1,8 +1,14 @@
 //! A compiled policy.
 
 use super::{
-    counters::PolicyStats, event::EventTable, ids::PolicyId, import_defaults::ImportDefaults,
-    logic::RuleLogic, outputs::Outputs, sources::DataSources, trigger::Trigger,
+    counters::PolicyStats,
+    event::EventTable,
+    ids::PolicyId,
+    import_defaults::ImportDefaults,
+    logic::RuleLogic,
+    outputs::Outputs,
+    sources::{DataSources, LedgerKind},
+    trigger::Trigger,
 };
 use crate::runtime::stored_decision::Layout;
 use tollgate_cel::Operand;
@@ -49,6 +55,13 @@ impl Policy {
     /// Returns this policy, followed by the policy for each delay.
     pub fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
         std::iter::once(self).chain(self.follow_ups.iter().map(|follow_up| &follow_up.rules))
+    }
+
+    /// Returns whether the rules access a ledger of the entity, or a label can revoke its rewards.
+    pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
+        let ledgers = &self.sources.entities[entity].ledgers;
+        let has_rewards = ledgers.iter().any(|ledger| ledger.kind == LedgerKind::Reward);
+        self.event.label.is_some() && has_rewards || !ledgers.is_empty() && self.logic.uses_ledgers_of(entity)
     }
 
     /// Returns whether any event column is tokenized.

@@ -34,8 +34,6 @@ pub struct Routing {
     pub needs_all: bool,
     /// The keys whose partitions a decision reads or writes.
     pub(crate) keys: BTreeSet<usize>,
-    /// The keys of entities, other than the first, whose ledgers may be read.
-    pub(crate) holders: BTreeSet<usize>,
     pub(crate) histories: BTreeSet<HistoryRead>,
     /// The entity and history of each read that uses an index unless it has a complete entity copy.
     pub(crate) indexed: Vec<(usize, usize)>,

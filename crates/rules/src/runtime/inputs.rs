@@ -4,7 +4,6 @@ use super::{
     backfill,
     buffers::with_key,
     label_times::{EarlierRows, LabelLogs, StoredLogs},
-    routing::former_partition,
     shared_lists,
 };
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, Routing, clip, with_text_of};
@@ -466,17 +465,7 @@ impl RuleInputs for StoreInputs<'_> {
 
         with_text_of(key, |holder| {
             let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
-
-            // Entries from before a change of the key's type can be in a second partition.
-            let former = match self.home.placement() {
-                Some((ring, _)) if !is_local => former_partition(ring, key),
-                _ => None,
-            };
-            self.owner(path)
-                .iter()
-                .chain(former.map(|partition| self.partition(partition)))
-                .map(balance)
-                .sum()
+            self.owner(path).iter().map(balance).sum()
         })
     }
 }

@@ -6,7 +6,7 @@
 
 use super::{
     buffers::with_key,
-    routing::{former_partition, key_footprint},
+    routing::key_footprint,
     stored_decision::IdentifiedDecision,
     system_tables::{IndexKey, Partitions, find_by_id, id_of, random_id},
 };
@@ -42,7 +42,7 @@ pub(crate) const POINTS_MAX: i64 = 10_000;
 pub(crate) const SHOWN_MAX: usize = 200;
 
 /// The index numbers of the ledger table. The table of active entries has only the first.
-const BY_HOLDER: usize = 0;
+pub(super) const BY_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
 
 message! {
@@ -375,23 +375,11 @@ impl Ledger {
         store.reader(self.table).index_range(BY_HOLDER, bound, bound, Direction::Backward)
     }
 
-    fn statement(&self, tx: &mut MultiTx<'_>, partitions: &[usize], holder: String) -> HolderStatement {
+    fn statement(&self, tx: &Tx<'_>, holder: String) -> HolderStatement {
         let now_us = tx.now_us();
-
-        let mut balance = 0;
-        let mut shown = Vec::new();
-        for &partition in partitions {
-            let tx = tx.partition(partition);
-            for row in self.history(tx.store(), &holder).take(SHOWN_MAX) {
-                let entry = TollgateLedgersRef::from(row.row());
-                shown.push((entry.until(), self.describe(&entry, now_us)));
-            }
-            balance += self.balance(tx.store(), &holder, now_us);
-        }
-
-        shown.sort_by_key(|(until_us, _)| std::cmp::Reverse(*until_us));
-        let entries = shown.into_iter().take(SHOWN_MAX).map(|(_, entry)| entry).collect();
-        HolderStatement { holder, balance, entries }
+        let latest = self.history(tx.store(), &holder).take(SHOWN_MAX);
+        let entries = latest.map(|row| self.describe(&TollgateLedgersRef::from(row.row()), now_us)).collect();
+        HolderStatement { balance: self.balance(tx.store(), &holder, now_us), holder, entries }
     }
 
     fn describe(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> LedgerEntry {
@@ -426,16 +414,6 @@ pub fn revoke_rewards(
             let Some(holder) = text_of(key) else { continue };
             let reason = format!("decision {} was labeled as fraud", hex(&fraud.id));
             revoke_all(&mut partitions.for_key(key), &ledger.full_name, &holder, Some(&reason), None)?;
-
-            if let Some(former) = partitions.ring().and_then(|ring| former_partition(ring, key)) {
-                revoke_all(
-                    &mut partitions.at(former.into()),
-                    &ledger.full_name,
-                    &holder,
-                    Some(&reason),
-                    None,
-                )?;
-            }
         }
     }
 
@@ -498,8 +476,7 @@ system_call! {
 }
 
 fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p EntityPath, &'p Ledger), Abort> {
-    let entities = || policies.iter().flat_map(|policy| &policy.sources.entities);
-    let ledgers = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
+    let ledgers = || policies.ledger_holders();
     let name = format!("{pack}.{name}");
 
     ledgers().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
@@ -511,21 +488,15 @@ fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p Entit
 impl Holding {
     pub(crate) fn footprint(&self, policies: &Policies, ring: &Ring) -> Option<Footprint> {
         let (entity, _) = find(policies, &self.pack, &self.ledger).ok()?;
-        let mut footprint = key_footprint(entity, ring, &self.holder)?;
-        if let Some(former) = former_partition(ring, &entity.key(&self.holder).ok()?) {
-            footprint.partitions.insert(former);
-        }
-
-        Some(footprint)
+        key_footprint(entity, ring, &self.holder)
     }
 
-    /// Runs `work` and returns the updated statement. `work` receives the partitions that can have entries
-    /// of the holder. New entries belong in the first.
+    /// Runs `work` in the holder's partition and returns the updated statement.
     fn change(
         &self,
         policies: &Policies,
         tx: &mut MultiTx<'_>,
-        work: impl FnOnce(&mut MultiTx<'_>, &[usize], &Ledger, &str) -> Result<(), Abort>,
+        work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
     ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
 
@@ -533,12 +504,9 @@ impl Holding {
         let key = entity.key(&self.holder)?;
         let holder = key.to_string();
 
-        let owner = tx.ring().partition_of_value(&key).expect("an entity key is a partitioning key");
-        let mut partitions = vec![usize::from(owner)];
-        partitions.extend(former_partition(tx.ring(), &key).map(usize::from));
-
-        work(tx, &partitions, ledger, &holder)?;
-        Ok(ledger.statement(tx, &partitions, holder))
+        let mut tx = tx.partition_of(key);
+        work(&mut tx, ledger, &holder)?;
+        Ok(ledger.statement(&tx, holder))
     }
 }
 
@@ -547,7 +515,7 @@ pub(crate) fn statement(
     tx: &mut MultiTx<'_>,
     call: LedgerStatement,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |_, _, _, _| Ok(()))
+    call.holding.change(policies, tx, |_, _, _| Ok(()))
 }
 
 pub(crate) fn appeals(
@@ -576,9 +544,7 @@ pub(crate) fn add_points(
     tx: &mut MultiTx<'_>,
     call: LedgerAddPoints,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |tx, partitions, ledger, holder| {
-        let tx = &mut tx.partition(partitions[0]);
-
+    call.holding.change(policies, tx, |tx, ledger, holder| {
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
             let hash = |part: serde_json::Value| decision_id(&ledger.full_name, &part.to_string());
@@ -637,38 +603,35 @@ pub(crate) fn dispute(
         Revoked => (&[Given, Appealed, Upheld], "the entry is already revoked"),
     };
 
-    call.holding.change(policies, tx, |tx, partitions, ledger, holder| {
+    call.holding.change(policies, tx, |tx, ledger, holder| {
         let now_us = tx.now_us();
         let mut has_selected = false;
         let mut ids = Vec::new();
-        for &partition in partitions {
-            let tx = tx.partition(partition);
-            let store = tx.store();
-            let table = ledger.table;
-            let name = ledger.full_name.as_str();
 
-            // Neither lookup reads the holder's expired entries, except for pending appeals.
-            let selected = match &call.entry {
-                Some(id) => Vec::from_iter(
-                    parse_id(id).and_then(|id| find_by_id(store, table, &id)).map(TollgateLedgersRef::from),
-                ),
-                None => {
-                    let active = entries(store, ledger.active_table, name, holder, now_us)
-                        .filter(|entry| is_active(entry, now_us));
-                    // An appeal still needs a ruling after its entry has expired.
-                    let appealed = entries_in_state(store, table, name, Appealed)
-                        .filter(|entry| !is_active(entry, now_us));
-                    active.chain(appealed).collect()
-                }
-            };
+        let store = tx.store();
+        let table = ledger.table;
+        let name = ledger.full_name.as_str();
 
-            for entry in
-                selected.iter().filter(|entry| entry.ledger() == name && entry.holder() == clip(holder))
-            {
-                has_selected = true;
-                if from.iter().any(|state| *state as i8 == entry.state()) {
-                    ids.push((partition, id_of(entry.id())));
-                }
+        // Neither lookup reads the holder's expired entries, except for pending appeals.
+        let selected = match &call.entry {
+            Some(id) => Vec::from_iter(
+                parse_id(id).and_then(|id| find_by_id(store, table, &id)).map(TollgateLedgersRef::from),
+            ),
+            None => {
+                let active = entries(store, ledger.active_table, name, holder, now_us)
+                    .filter(|entry| is_active(entry, now_us));
+                // An appeal still needs a ruling after its entry has expired.
+                let appealed =
+                    entries_in_state(store, table, name, Appealed).filter(|entry| !is_active(entry, now_us));
+                active.chain(appealed).collect()
+            }
+        };
+
+        for entry in selected.iter().filter(|entry| entry.ledger() == name && entry.holder() == clip(holder))
+        {
+            has_selected = true;
+            if from.iter().any(|state| *state as i8 == entry.state()) {
+                ids.push(id_of(entry.id()));
             }
         }
 
@@ -681,14 +644,8 @@ pub(crate) fn dispute(
             )));
         }
 
-        for (partition, id) in &ids {
-            set_state(
-                &mut tx.partition(*partition),
-                id,
-                call.state,
-                call.reason.as_deref(),
-                call.author.as_deref(),
-            )?;
+        for id in &ids {
+            set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref())?;
         }
         Ok(())
     })

@@ -13,6 +13,7 @@ pub mod decision_ids;
 pub mod dry_run;
 pub mod evaluation;
 pub mod guards;
+pub mod holders;
 pub mod inputs;
 pub mod label_times;
 pub mod labels;

@@ -35,9 +35,6 @@ impl Policy {
                 footprint.add(ring, &event.values[*key]);
             }
 
-            let former = routing.holders.iter().filter_map(|key| former_partition(ring, &event.values[*key]));
-            footprint.partitions = footprint.partitions.union(former.collect());
-
             // The ID is looked up in its own partition if there is an ID table, and otherwise at home.
             match (event.id, routing.decision_ids) {
                 (Some(id), Some(_)) => footprint.add_bytes(ring, &id),
@@ -108,14 +105,4 @@ pub(crate) fn key_footprint(entity: &EntityPath, ring: &Ring, key: &str) -> Opti
     let mut footprint = Footprint::default();
     footprint.add(ring, &entity.key(key).ok()?);
     Some(footprint)
-}
-
-/// Returns the other partition that may hold ledger entries of a numeric key. Entries do not move when the
-/// key's column changes between an integer and a string type, which hash differently.
-pub(super) fn former_partition(ring: &Ring, key: &Value) -> Option<u16> {
-    let former = match key {
-        Value::Varchar(text) => ring.partition_of_int(text.parse().ok()?),
-        number => ring.partition_of_bytes(number.as_integer()?.to_string().as_bytes()),
-    };
-    (ring.partition_of_value(key) != Some(former)).then_some(former)
 }
