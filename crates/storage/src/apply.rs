@@ -6,7 +6,7 @@ use crate::{
     prefetch::RowPrefetch,
 };
 use std::sync::Arc;
-use tollgate_schema::{catalog::TableId, ddl, row::RowRef};
+use tollgate_schema::{ddl, row::RowRef};
 
 /// Number of effects whose rows are prefetched together. A typical call produces two effects.
 const BATCH_EFFECTS: usize = 2 * RowPrefetch::KEYS;
@@ -85,8 +85,9 @@ impl Store {
 
         let mut prefetch = RowPrefetch::default();
         for (_, effect) in batch.iter() {
-            if let Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed } =
-                effect
+            if let Effect::Put { table, row: RowRef { fixed, .. } }
+            | Effect::Replace { table, row: RowRef { fixed, .. } }
+            | Effect::PutFixed { table, fixed } = effect
             {
                 prefetch.add_row(self, *table, fixed);
             }
@@ -111,7 +112,11 @@ impl Store {
     fn apply_one(&mut self, offset: usize, effect: Effect<'_>) -> Result<(), EffectError> {
         let missing = |table| EffectError::NoSuchRow { offset, table };
         let (table, result) = match effect {
-            Effect::Put { table, row } => (table, self.put(table, row)),
+            Effect::Put { table, row } => (table, self.insert(table, row)),
+            Effect::Replace { table, row } => {
+                let id = self.table(table).find_matching(row).ok_or(missing(table))?;
+                (table, self.update(table, id, row))
+            }
             Effect::PutFixed { table, fixed } => {
                 let id =
                     self.table(table).find_matching(RowRef { fixed, tail: &[] }).ok_or(missing(table))?;
@@ -145,19 +150,5 @@ impl Store {
         };
 
         result.map_err(|error| EffectError::Rejected { offset, table, error })
-    }
-
-    #[inline]
-    fn put(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), crate::WriteError> {
-        let target = self.table(table);
-        if let crate::table::Body::Rows(rows) = &target.body
-            // Only a keyed table can hold an earlier version of the row. For the others, a put is an insert.
-            && rows.keying.is_some()
-            && let Some(id) = target.find_matching(row)
-        {
-            return self.update(table, id, row);
-        }
-
-        self.insert(table, row)
     }
 }

@@ -23,6 +23,7 @@ const TRIM: u8 = 6;
 /// canonical DDL.
 const CATALOG: u8 = 7;
 const EXPIRE: u8 = 8;
+const REPLACE: u8 = 9;
 
 /// Escape value for the one-byte table ID, followed by a two-byte ID.
 const WIDE_TABLE: u8 = 0xFF;
@@ -30,8 +31,10 @@ const WIDE_TABLE: u8 = 0xFF;
 /// A single change to a table, stream or view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
-    /// Upserts a row into a keyed table, or inserts it into a history table or heap.
+    /// Inserts a row.
     Put { table: TableId, row: RowRef<'a> },
+    /// Replaces the row that has the same primary key.
+    Replace { table: TableId, row: RowRef<'a> },
     /// Replaces the fixed part of an existing row. The primary key must lie entirely in the fixed part.
     PutFixed { table: TableId, fixed: &'a [u8] },
     /// Deletes a row of a keyed table, or a group of a view over a stream, by its encoded key.
@@ -112,6 +115,7 @@ pub enum Malformed {
 pub(crate) fn push_header(effect: &Effect<'_>, out: &mut Vec<u8>) {
     let (operation, table) = match *effect {
         Effect::Put { table, .. } => (PUT, table),
+        Effect::Replace { table, .. } => (REPLACE, table),
         Effect::PutFixed { table, .. } => (PUT_FIXED, table),
         Effect::Delete { table, .. } => (DELETE, table),
         Effect::DeleteEqual { table, .. } => (DELETE_EQUAL, table),
@@ -135,7 +139,9 @@ impl Effect<'_> {
         crate::cpu_cache::prefetch_past_end(out);
         push_header(self, out);
         match *self {
-            Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
+            Effect::Put { row, .. } | Effect::Replace { row, .. } | Effect::DeleteEqual { row, .. } => {
+                push_row(row, out)
+            }
             Effect::PutFixed { fixed, .. } => out.extend_from_slice(fixed),
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
@@ -169,6 +175,10 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
         (PUT, Keyed | History | Heap) => {
             let (row, rest) = split_row(shape, rest)?;
             Ok((Effect::Put { table, row }, rest))
+        }
+        (REPLACE, Keyed) => {
+            let (row, rest) = split_row(shape, rest)?;
+            Ok((Effect::Replace { table, row }, rest))
         }
         (PUT_FIXED, Keyed) if shape.key_is_fixed => {
             let (fixed, rest) = rest.split_at_checked(shape.layout.fixed_width).ok_or(Malformed::Fixed)?;

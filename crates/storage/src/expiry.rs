@@ -261,7 +261,6 @@ impl Store {
             return Ok(());
         };
 
-        // The undo record comes first, because updating the totals may fail on a disk read.
         if self.is_recording {
             self.undo.push(Inverse::Cutoff, id, &[&disk.cutoff().to_le_bytes()]);
         }

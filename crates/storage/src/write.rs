@@ -76,9 +76,14 @@ impl Store {
             self.undo.push(Inverse::Replace, table, &[&old.fixed, &old.tail, &id]);
 
             // Replicas find the row by its key, so a changed key is logged as a delete and a put.
-            let moved = !self.table(table).rows().same_key(old.as_ref(), row);
-            self.push_delete(table, old.as_ref(), moved);
-            Effect::Put { table, row }.push(&mut self.effects);
+            let rows = self.table(table).rows();
+            if rows.keying.is_some() && rows.same_key(old.as_ref(), row) {
+                Effect::Replace { table, row }.push(&mut self.effects);
+            } else {
+                self.push_delete(table, old.as_ref());
+                Effect::Put { table, row }.push(&mut self.effects);
+            }
+
             self.queue_copy_change(table, Some(old.as_ref()), Some(row));
             self.track_edit(table);
         }
@@ -151,7 +156,7 @@ impl Store {
         target.remove_from_indexes(old.as_ref(), id.0);
         if self.is_recording {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
-            self.push_delete(table, old.as_ref(), true);
+            self.push_delete(table, old.as_ref());
             self.queue_copy_change(table, Some(old.as_ref()), None);
             self.track_edit(table);
         }
@@ -318,17 +323,15 @@ impl Store {
         assert!(is_image, "row image does not match the layout of table {table}");
     }
 
-    /// Records the effect that deletes `row`. For a keyed table, it is skipped unless `is_needed`, since a
-    /// put with the same key replaces the row.
-    fn push_delete(&mut self, table: TableId, row: RowRef<'_>, is_needed: bool) {
+    /// Records the effect that deletes `row`.
+    fn push_delete(&mut self, table: TableId, row: RowRef<'_>) {
         debug_assert!(self.is_recording, "replay and rollback produce no effects");
         match self.shapes[usize::from(table)].kind {
             ShapeKind::Heap => Effect::DeleteEqual { table, row }.push(&mut self.effects),
-            _ if is_needed => {
+            _ => {
                 let key = crate::key::of_row(row, &self.shapes[usize::from(table)].key);
                 Effect::Delete { table, key: &key }.push(&mut self.effects);
             }
-            _ => {}
         }
     }
 

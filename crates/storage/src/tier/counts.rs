@@ -49,8 +49,8 @@ impl DiskRows {
     /// Returns the sum of the hashes of the rows whose time is at least `from`.
     pub(crate) fn digest(&self, from: i64) -> u64 {
         let from = from.max(self.cutoff());
-        let deleted = self.tombstones.iter().filter(|locator| time_of_key(locator) >= from);
-        let hashes = deleted.map(|locator| row_hash(self.table.row(locator).as_ref()));
+        let deleted = self.tombstones.iter().filter(|entry| time_of_key(entry.locator()) >= from);
+        let hashes = deleted.map(|entry| row_hash(entry.row(&self.table).as_ref()));
         hashes.fold(self.table.digest(from), u64::wrapping_sub)
     }
 }

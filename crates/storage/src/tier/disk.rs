@@ -104,6 +104,11 @@ pub trait DiskTree: Any + Debug + Send + Sync {
 
     /// Returns `false` if it is known that no entry has this prefix and a time in `times`. Performs no I/O.
     fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool;
+
+    /// Returns whether some entries are known to be unreadable. Performs no I/O.
+    fn has_corrupt_file(&self) -> bool {
+        false
+    }
 }
 
 /// The identity of a tree within a partition: its table, and its position among that table's trees.

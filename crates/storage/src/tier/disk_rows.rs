@@ -175,7 +175,9 @@ impl DiskRows {
         }
 
         *count = 0;
-        self.table.segment(key, i64::MIN..=time_us)
+        // The write does not need the other rows of the segment, which may be unreadable.
+        DiskError::catch(|| self.table.segment(key, i64::MIN..=time_us))
+            .unwrap_or_else(|_| self.table.read_segment_at(key, time_us))
     }
 
     /// Returns the locator of the last live history row that equals `row`.

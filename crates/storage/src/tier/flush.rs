@@ -102,7 +102,7 @@ impl ReadSnapshot {
     ///
     /// # Errors
     ///
-    /// Fails if a read or write fails. The store is unaffected, and a later flush can succeed.
+    /// Fails if a write fails. The store is unaffected, and a later flush can succeed.
     pub fn flush(&self, options: FlushOptions<'_>, writer: &mut dyn DiskWriter) -> Result<Flush, DiskError> {
         DiskError::catch(|| self.flush_to(options, writer))?
     }
@@ -125,7 +125,10 @@ impl ReadSnapshot {
             let mut table = FlushedTable::new(&base, reader);
             table.disk.reconcile_indexes(&self.catalog, writer)?;
             flush.rows_written += table.write(writer)?;
-            table.disk.maintain(writer)?;
+
+            // An unreadable file, which the disk reports, postpones maintenance but must not keep rows in
+            // memory.
+            DiskError::catch(|| table.disk.maintain(writer)).unwrap_or(Ok(()))?;
             table.update_caches(&base);
             flush.tables.push(table);
         }
@@ -219,9 +222,8 @@ impl FlushedTable {
         let disk = &self.disk;
         let mut output = TableWriter::new(disk, self.tombstones.cutoff, writer);
 
-        // A tombstone is only a locator. The row is needed to find its index entries and its hash.
-        for locator in self.tombstones.unexpired() {
-            output.remove(locator, disk.row(locator).as_ref())?;
+        for deleted in self.tombstones.unexpired() {
+            output.remove(deleted.locator(), deleted.row(disk).as_ref())?;
         }
 
         let pages = self.rows.pages();

@@ -3,7 +3,7 @@
 //! Among rows with the same timestamp, those on disk were inserted before those in memory.
 
 use super::{
-    ALL_TIMES, Direction, DiskRows, RowStream,
+    ALL_TIMES, Direction, DiskError, DiskRows, RowStream,
     block::{KeyRows, RowBlock},
     format::Key,
 };
@@ -301,16 +301,22 @@ impl<'a> LocalTimeline<'a, '_> {
         let in_memory = Box::new(std::iter::empty());
         let time = self.columns().time;
 
-        for row in disk.index_range(columns, bounds, i64::MIN..=cutoff - 1, Direction::Forward, in_memory) {
-            if *rows_left == 0 {
-                return false;
+        let visit_all = || {
+            for row in disk.index_range(columns, bounds, i64::MIN..=cutoff - 1, Direction::Forward, in_memory)
+            {
+                if *rows_left == 0 {
+                    return false;
+                }
+
+                *rows_left -= 1;
+                visit(time.read(row.row().fixed), row.row());
             }
 
-            *rows_left -= 1;
-            visit(time.read(row.row().fixed), row.row());
-        }
+            true
+        };
 
-        true
+        // The caller then discards its cached window, so an unreadable file does not stop expiry.
+        DiskError::catch(visit_all).unwrap_or(false)
     }
 
     /// Implements [`LocalTimeline::scan`] for a table with disk rows. Pins nothing.

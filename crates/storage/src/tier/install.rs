@@ -4,7 +4,10 @@
 //! before the install refer to the old table, which is therefore retained until they are released. A rollback
 //! that reaches them restores the old table, and installs the flush again afterward.
 
-use super::{DiskRows, Flush, FlushedTable, ReadAhead, can_tier, tombstones::Tombstones};
+use super::{
+    DiskRows, Flush, FlushedTable, ReadAhead, can_tier,
+    tombstones::{Tombstone, Tombstones},
+};
 use crate::{
     Store,
     catalog_change::StoredTable,
@@ -71,9 +74,9 @@ impl Store {
             }
 
             // Rows that were deleted or have expired after the snapshot are still on disk.
-            for locator in old.tombstones.difference(&flushed.tombstones) {
-                if !old.tombstones.is_expired(locator) {
-                    disk.tombstones.insert(locator);
+            for deleted in old.tombstones.difference(&flushed.tombstones) {
+                if !old.tombstones.is_expired(deleted.locator()) {
+                    disk.tombstones.insert(deleted.clone());
                 }
             }
             if old.cutoff() > flushed.tombstones.cutoff {
@@ -239,7 +242,7 @@ impl FlushedTable {
             let cutoff = tombstones.cutoff;
             let is_unexpired = |row: &RowRef<'_>| self.disk.time_of(*row) >= cutoff;
             for row in old.filter(accepts).filter(is_unexpired) {
-                tombstones.insert(&self.disk.locator(row));
+                tombstones.insert(Tombstone::new(&self.disk, &self.disk.locator(row), row));
             }
 
             rows.extend(new.filter(accepts).filter(is_unexpired).chain(backdated));
@@ -264,7 +267,7 @@ impl FlushedTable {
         for (position, flushed) in self.disk.positions(flushed) {
             let time = self.disk.time_of(flushed);
             if time >= tombstones.cutoff && current.pop_if(|oldest| *oldest == flushed).is_none() {
-                tombstones.insert(&position.locator(key, time));
+                tombstones.insert(Tombstone::new(&self.disk, &position.locator(key, time), flushed));
             }
         }
 

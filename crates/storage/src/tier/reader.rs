@@ -414,7 +414,7 @@ impl<'a> TableReader<'a> {
     pub fn deleted_disk_rows(self, before: TableReader<'_>) -> Vec<RowBuf> {
         assert!(self.is_same_generation(before), "the table was flushed or rewritten");
         let Some((now, before)) = self.disk.zip(before.disk) else { return Vec::new() };
-        now.tombstones.difference(&before.tombstones).map(|locator| now.table.row(locator)).collect()
+        now.tombstones.difference(&before.tombstones).map(|deleted| deleted.row(&now.table)).collect()
     }
 }
 

@@ -4,7 +4,7 @@
 //! where the ordinary write applies. Every write finishes reading before it changes anything, and rollback
 //! never reads.
 
-use super::{ALL_TIMES, Direction, DiskRows};
+use super::{ALL_TIMES, Direction, DiskRows, tombstones::Tombstone};
 use crate::{
     RowId, Store, UniqueKey, WriteError, key,
     table::{Body, Table},
@@ -140,7 +140,9 @@ impl Store {
         old: Option<RowRef<'_>>,
     ) -> Result<(), WriteError> {
         let table = self.table(id);
-        if table.disk.is_none() {
+
+        // Replay trusts the leader's check, so that an insert is applied even if a data file is unreadable.
+        if table.disk.is_none() || !self.is_recording {
             return Ok(());
         }
 
@@ -178,6 +180,12 @@ impl Store {
             return Ok(false);
         };
 
+        // Recovery repeats the deletion without caches, so it must not be logged if only they have the row.
+        let table = &self.table(history).disk_rows().table;
+        if self.is_recording && table.metadata.rows.has_corrupt_file() {
+            table.row(&locator);
+        }
+
         self.change_views(history, row, true)?;
         self.add_tombstone(history, row, &locator);
         Ok(true)
@@ -185,7 +193,8 @@ impl Store {
 
     fn add_tombstone(&mut self, table: TableId, row: RowRef<'_>, locator: &[u8]) {
         let target = self.table_mut(table);
-        target.disk_rows_mut().tombstones.insert(locator);
+        let disk = target.disk_rows_mut();
+        disk.tombstones.insert(Tombstone::new(&disk.table, locator, row));
         target.totals.remove(row, &target.body);
         if self.is_recording {
             let length = (locator.len() as u32).to_le_bytes();

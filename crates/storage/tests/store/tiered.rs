@@ -408,12 +408,37 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
     flusher.disk.fail_reads(false);
     assert!(store.delete_equal(EVENTS, row(&store, "a", 1, 1, "secret").as_ref()).unwrap());
     flusher.disk.fail_reads(true);
-    assert!(flusher.flush(&store.freeze()).is_err());
+    flusher.flush(&store.freeze()).expect("a flush does not read the deleted row");
     store.rollback_to(before.1);
 
     flusher.disk.fail_reads(false);
     assert_eq!((store.state_digest(), store.mark()), before);
     assert_eq!(total(&store, None, "a", [0, 9]), 1);
+}
+
+#[test]
+fn inserts_are_replayed_and_flushed_while_files_are_unreadable() {
+    let mut leader = new_store();
+    let mut follower = new_store();
+    let mut flusher = Flusher::new(0);
+    insert(&mut leader, EVENTS, "a", 1);
+    insert(&mut leader, DECISIONS, "a", 1);
+    follower.apply(&leader.take_effects()).unwrap();
+    flusher.evict(&mut follower);
+
+    // No filter can rule out a key that is still on disk.
+    leader.delete(DECISIONS, leader.find(DECISIONS, &key("a")).unwrap()).unwrap();
+    alter(&mut leader, "CREATE INDEX by_n ON events (n)");
+    follower.apply(&leader.take_effects()).unwrap();
+    insert(&mut leader, DECISIONS, "a", 2);
+
+    flusher.disk.fail_reads(true);
+    follower.apply(&leader.take_effects()).unwrap();
+    let flush = flusher.flush(&follower.freeze()).unwrap();
+    assert!(follower.install(flush) && follower.has_unbuilt_indexes());
+
+    flusher.disk.fail_reads(false);
+    assert_eq!(follower.state_digest(), leader.state_digest());
 }
 
 #[test]
