@@ -181,7 +181,7 @@ fn acknowledged_decisions_survive_kills_during_flushes() {
 }
 
 #[test]
-fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
+fn recovery_falls_back_from_a_bad_data_file_or_starts_without_it() {
     let mut server = Server::with(&Settings { partitions: 1, ..settings() });
     deploy(&server);
     let mut flushed = Vec::new();
@@ -189,13 +189,11 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
         let before = data_files(&server);
         pay(&server, round * 10..round * 10 + 10);
         snapshot(&server);
-        flushed.push(
-            data_files(&server)
-                .difference(&before)
-                .max_by_key(|path| path.metadata().unwrap().len())
-                .unwrap()
-                .clone(),
-        );
+
+        // The last file is the manifest.
+        let mut new = &data_files(&server) - &before;
+        new.pop_last();
+        flushed.push(new.into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap());
     }
 
     pay(&server, 30..35);
@@ -216,10 +214,9 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
 
     server.kill();
     fs::remove_file(&flushed[0]).unwrap();
-    server.spawn();
-    assert!(!server.wait_for_exit().success());
+    server.restart();
     server.wait_for_log(flushed[0].file_name().unwrap().to_str().unwrap());
-    assert!(flushed[1].exists(), "a failed start removes nothing");
+    assert!(flushed[1].exists(), "the other files remain");
 }
 
 #[test]

@@ -164,9 +164,12 @@ impl Source {
                 continue;
             }
 
-            let failed = || format!("cannot read the data file {name}");
-            let file = RealDisk.open(&self.directory.join(name)).with_context(failed)?;
-            self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
+            // An unreadable file fails when it is copied, so that it does not keep the log from being copied.
+            let opened = RealDisk.open(&self.directory.join(name)).ok();
+            let offered = opened.and_then(|file| offer(name.clone(), &file, bytes, existing).ok());
+            let unreadable =
+                || OfferedFile { file: FileState { name: name.clone(), bytes, mark: 0 }, from: 0 };
+            self.offer.files.push(offered.unwrap_or_else(unreadable));
             self.leases.push(self.tier.files.lease(id));
         }
 

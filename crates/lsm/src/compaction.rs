@@ -6,6 +6,7 @@
 use crate::{
     Engine, TEMPORARY, Tree,
     cursor::{CACHED_BLOCKS, Merge},
+    is_corruption,
     plan::{LAYERS_MAX, Plan, Planner},
     run::{Part, Role, Run, may_hold},
     table_writer::{Output, Pacer},
@@ -46,13 +47,6 @@ impl Tree {
     /// Returns whether compaction has fallen so far behind that the writer should help.
     pub fn has_backlog(&self) -> bool {
         self.version().runs.chunk_by(|left, right| left.layer == right.layer).count() > 2 * LAYERS_MAX
-    }
-
-    /// Lets compaction use the files that it avoids as corrupt, in case they have been restored.
-    pub fn retry_corrupt_files(&self) {
-        for part in self.version().parts() {
-            part.table.file.is_corrupt.store(false, Relaxed);
-        }
     }
 
     /// Runs one step of compaction, which also applies to the trees derived from this one. Returns `false` if
@@ -140,9 +134,12 @@ impl Tree {
                 let run = &version.runs[position];
                 let index = run.parts.len() - 1 - later_parts;
                 let newer = if purge == Purge::All { &version.runs[position + 1..] } else { &[] };
-                let Some(rewritten) = self.purge_part(&run.parts[index], newer, purge, &mut pacer)? else {
-                    continue;
+                let rewritten = match self.purge_part(&run.parts[index], newer, purge, &mut pacer) {
+                    // A corrupt file expires as a whole, and must not hold up the others.
+                    Err(error) if purge == Purge::Expired && is_corruption(&error) => None,
+                    outcome => outcome?,
                 };
+                let Some(rewritten) = rewritten else { continue };
 
                 let parts = [&run.parts[..index], &rewritten, &run.parts[index + 1..]].concat();
                 let run = Run::new(run.layer, run.role, parts);

@@ -74,9 +74,9 @@ impl Source {
                 self.part = next;
                 let Part { table, times, .. } = &self.parts[next];
                 if times.overlaps(selection.times)
-                    && selection.probe.as_ref().map_or(Ok(true), |probe| table.probe(probe))?
+                    && selection.probe.as_ref().is_none_or(|probe| table.probe(probe))
                 {
-                    self.descend(table.root.clone(), selection);
+                    self.descend(table.root()?, selection);
                 }
                 continue;
             };

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 use tollgate_disk::{DataFile, Disk, DiskFile, data_file_name};
@@ -24,6 +24,8 @@ pub struct DataFiles {
     next_id: AtomicU64,
     leases: Mutex<BTreeMap<u64, Weak<()>>>,
     corrupt: Mutex<BTreeMap<u64, (u32, DataFile)>>,
+    /// Whether any file has been reported since startup.
+    pub(crate) has_seen_corruption: AtomicBool,
 }
 
 /// Totals since startup.
@@ -54,6 +56,7 @@ impl DataFiles {
             next_id: first_id.into(),
             leases: Mutex::default(),
             corrupt: Mutex::default(),
+            has_seen_corruption: false.into(),
         })
     }
 
@@ -83,7 +86,13 @@ impl DataFiles {
     pub fn report_corrupt(&self, partition: u32, file: DataFile) {
         if partition != crate::TEMPORARY {
             self.corrupt.lock().insert(file.id, (partition, file));
+            self.has_seen_corruption.store(true, Relaxed);
         }
+    }
+
+    /// Returns whether the next call of [`DataFiles::take_corrupt`] would return a file.
+    pub fn is_reported(&self, id: u64) -> bool {
+        self.corrupt.lock().contains_key(&id)
     }
 
     /// Returns the files that were reported as corrupt since the last call, with their partitions.

@@ -84,17 +84,19 @@ impl Table {
         self.filter.read().as_ref().map(|lines| probe.matches(&lines[line_of(probe.hash, lines.len())]))
     }
 
-    /// Returns whether the file may have the prefix.
-    pub(crate) fn probe(&self, probe: &Probe) -> io::Result<bool> {
+    /// Returns whether the file may have the prefix. An unreadable line rules nothing out.
+    pub(crate) fn probe(&self, probe: &Probe) -> bool {
         if let Some(matches) = self.probe_cached(probe) {
-            return Ok(matches);
+            return matches;
         }
 
-        if self.engine.filter_bytes() + self.filter_bytes() <= self.engine.filter_capacity.load(Relaxed) / 2 {
-            self.load_filter()?;
+        if self.engine.filter_bytes() + self.filter_bytes() <= self.engine.filter_capacity.load(Relaxed) / 2
+            && !self.file.is_corrupt.load(Relaxed)
+        {
+            self.load_filter();
         }
         let line = line_of(probe.hash, self.footer.filter_lines);
-        Ok(probe.matches(&self.read_lines(line..line + 1)?[0]))
+        self.read_lines(line..line + 1).ok().is_none_or(|lines| probe.matches(&lines[0]))
     }
 
     fn read_lines(&self, lines: Range<usize>) -> io::Result<Box<[Line]>> {
@@ -105,11 +107,12 @@ impl Table {
         })
     }
 
-    fn load_filter(&self) -> io::Result<()> {
-        if self.filter.read().is_none() {
-            self.cache_filter(self.read_lines(0..self.footer.filter_lines)?);
+    /// Tries to cache the filter. The read records any failure, and lookups do not depend on the cached copy.
+    fn load_filter(&self) {
+        let is_missing = self.filter.read().is_none();
+        if is_missing && let Ok(lines) = self.read_lines(0..self.footer.filter_lines) {
+            self.cache_filter(lines);
         }
-        Ok(())
     }
 
     fn filter_bytes(&self) -> u64 {
@@ -177,8 +180,7 @@ impl Engine {
         }
 
         for table in chosen {
-            // The read has recorded any failure, and lookups do not depend on the cached copy.
-            let _ = table.load_filter();
+            table.load_filter();
         }
     }
 }

@@ -1,11 +1,16 @@
 //! Checkpoints. The manifest is the last file of a checkpoint, and assigns the others to trees and runs.
+//!
+//! It also repeats their footers, so that a tree can be opened without a lost file, and still knows which
+//! reads need that file and when it expires.
 
 use crate::{
     Engine, Tree,
     distribution::Span,
     encoding::{put_bytes, put_number, put_time, take_bytes, take_list, take_number, take_time},
+    files::corrupt,
+    is_corruption,
     run::{Part, Role, Run},
-    table::{OwnedFile, Table},
+    table::{Footer, OwnedFile, Table},
     tree::Version,
 };
 use std::{
@@ -32,25 +37,45 @@ impl Engine {
                 put_run(&mut manifest, run);
             }
 
-            for file in version.parts().map(|part| &part.table.file) {
+            for Part { table, .. } in version.parts() {
+                let file = &table.file;
                 assert_eq!(file.partition, partition, "the tree belongs to another partition");
                 file.is_listed.store(true, Relaxed);
-                listed.insert(file.entry.id, file.entry);
+                listed.insert(file.entry.id, table.clone());
             }
         }
 
+        let mut footers = Vec::new();
+        for table in listed.values() {
+            table.footer.encode(&mut footers);
+        }
+
         // This also syncs the directory, and with it the names of the table files.
-        let manifest = self.files.write(partition, &manifest)?;
-        Ok(listed.into_values().chain([manifest]).collect())
+        let manifest = self.files.write(partition, &[footers, manifest].concat())?;
+        Ok(listed.values().map(|table| table.file.entry).chain([manifest]).collect())
     }
 
-    /// Opens the trees of a checkpoint. Checks the length and footer of each table file.
+    /// Opens the trees of a checkpoint. A table file with a wrong length or a corrupt footer is reported, and
+    /// fails only the reads that need it.
     pub fn open(self: &Arc<Self>, partition: u32, files: &[DataFile]) -> io::Result<Trees> {
         let Some((&manifest, files)) = files.split_last() else { return Ok(Trees::new()) };
         let own = |entry| OwnedFile::new(&self.files, partition, entry, true);
+        let content = own(manifest).read(self, 0, manifest.bytes as usize, |bytes| {
+            (crc32c::crc32c(bytes) == manifest.crc).then(|| bytes.to_vec())
+        })?;
+        self.descriptors.remove(&manifest.id);
+
+        let malformed = || corrupt("the manifest is malformed");
+        let mut input = &content[..];
         let mut tables = BTreeMap::new();
         for &file in files {
-            tables.insert(file.id, Table::open(self, own(file))?);
+            let table = Table::new(self, own(file), Footer::decode(&mut input).ok_or_else(malformed)?);
+            if let Err(error) = table.root()
+                && !is_corruption(&error)
+            {
+                return Err(error);
+            }
+            tables.insert(file.id, table);
         }
 
         let take_tree = |input: &mut &[u8]| {
@@ -60,11 +85,7 @@ impl Engine {
             let tree: Arc<dyn DiskTree> = Tree::new(self, partition, Version { runs, ..Version::default() });
             Some(((table, position), tree))
         };
-        let trees = own(manifest).read(self, 0, manifest.bytes as usize, |mut bytes| {
-            if crc32c::crc32c(bytes) == manifest.crc { take_list(&mut bytes, take_tree) } else { None }
-        })?;
-
-        self.descriptors.remove(&manifest.id);
+        let trees = take_list(&mut input, take_tree).ok_or_else(malformed)?;
         Ok(trees.into_iter().collect())
     }
 }

@@ -17,7 +17,7 @@ use parking_lot::RwLock;
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -82,7 +82,7 @@ impl Footer {
         }
     }
 
-    fn decode(input: &mut &[u8]) -> Option<Footer> {
+    pub(crate) fn decode(input: &mut &[u8]) -> Option<Footer> {
         let mut footer = Footer {
             entries: take_number(input)?,
             tombstones: take_number(input)?,
@@ -104,7 +104,7 @@ pub(crate) struct OwnedFile {
     pub(crate) partition: u32,
     pub(crate) entry: DataFile,
     pub(crate) is_listed: AtomicBool,
-    /// Whether a read has found corruption, so that merges avoid the file.
+    /// Whether the file is known to be corrupt, so that merges avoid it.
     pub(crate) is_corrupt: AtomicBool,
     files: Arc<DataFiles>,
     lease: Option<Lease>,
@@ -176,39 +176,54 @@ pub(crate) struct Table {
     pub(crate) file: OwnedFile,
     pub(crate) footer: Footer,
     /// The last key of each index block, with its [`Pointer`].
-    pub(crate) root: Arc<Block>,
+    root: OnceLock<Arc<Block>>,
     pub(crate) filter: RwLock<Option<Box<[Line]>>>,
     /// A decaying count of the filter's probes.
     pub(crate) probes: AtomicU64,
 }
 
 impl Table {
-    /// Checks the length of a file, and reads its footer.
-    pub(crate) fn open(engine: &Arc<Engine>, file: OwnedFile) -> io::Result<Arc<Table>> {
-        let end = file.entry.bytes.saturating_sub(4);
-        let start = file.read(engine, end, 4, |length| {
-            end.checked_sub(u32::from_le_bytes(*length.first_chunk()?).into())
-        })?;
-        let (footer, root) = file.read(engine, start, (end - start) as usize, |bytes| {
-            let mut input = file.verified(start, bytes)?;
-            Some((Footer::decode(&mut input)?, Arc::new(Block::decode(input)?)))
-        })?;
-
+    /// Creates a handle without accessing the disk.
+    pub(crate) fn new(engine: &Arc<Engine>, file: OwnedFile, footer: Footer) -> Arc<Table> {
         let table = Arc::new(Table {
             engine: engine.clone(),
             file,
             footer,
-            root,
+            root: OnceLock::new(),
             filter: RwLock::default(),
             probes: 0.into(),
         });
         engine.tables.lock().push(Arc::downgrade(&table));
-        Ok(table)
+        table
+    }
+
+    /// Returns the root block, which stays in memory once it has been read.
+    pub(crate) fn root(&self) -> io::Result<Arc<Block>> {
+        if let Some(root) = self.root.get() {
+            return Ok(root.clone());
+        }
+
+        let Table { engine, file, .. } = self;
+        let end = file.entry.bytes.saturating_sub(4);
+        let start = file.read(engine, end, 4, |length| {
+            end.checked_sub(u32::from_le_bytes(*length.first_chunk()?).into())
+        })?;
+        let root = file.read(engine, start, (end - start) as usize, |bytes| {
+            let mut input = file.verified(start, bytes)?;
+            Footer::decode(&mut input)?;
+            Block::decode(input)
+        })?;
+
+        Ok(self.root.get_or_init(|| Arc::new(root)).clone())
     }
 
     pub(crate) fn block(&self, pointer: Pointer, fills_cache: bool) -> io::Result<Arc<Block>> {
         let key = (self.file.entry.id, pointer.offset);
-        if let Some(block) = self.engine.blocks.get(&key) {
+
+        // A write that only the cache makes possible could not be replayed after a restart.
+        if !self.file.is_corrupt.load(Relaxed)
+            && let Some(block) = self.engine.blocks.get(&key)
+        {
             return Ok(block);
         }
 
@@ -218,6 +233,21 @@ impl Table {
             self.engine.blocks.insert(key, block.clone());
         }
         Ok(block)
+    }
+}
+
+impl Engine {
+    /// Records the result of verifying a whole file. Compaction avoids it while it is corrupt.
+    pub fn set_corrupt(&self, partition: u32, file: DataFile, is_corrupt: bool) {
+        if is_corrupt {
+            self.files.report_corrupt(partition, file);
+        }
+
+        let tables: Vec<_> = self.tables.lock().iter().filter_map(Weak::upgrade).collect();
+        for table in tables.iter().filter(|table| table.file.entry == file) {
+            table.file.is_corrupt.store(is_corrupt, Relaxed);
+            self.descriptors.remove(&file.id);
+        }
     }
 }
 

@@ -255,7 +255,8 @@ impl TableWriter {
 
         // A file is read back before anything depends on it (invariant 16).
         verify(&*engine.files.disk, &self.path, self.file.entry)?;
-        let table = Table::open(engine, self.file)?;
+        let table = Table::new(engine, self.file, self.footer);
+        table.root()?;
         table.cache_filter(lines);
         Ok(table)
     }

@@ -161,6 +161,11 @@ impl DiskTree for Tree {
         Box::new(Cursor { merge, error: None })
     }
 
+    fn has_corrupt_file(&self) -> bool {
+        self.engine.files.has_seen_corruption.load(Relaxed)
+            && self.version().parts().any(|part| part.table.file.is_corrupt.load(Relaxed))
+    }
+
     fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool {
         let probe = Probe::new(prefix);
         let may_match = |part: &Part| prefix.is_empty() || part.table.probe_cached(&probe).unwrap_or(true);

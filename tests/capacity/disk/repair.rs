@@ -1,6 +1,6 @@
 //! Detection of corruption by reads, the scrub and recovery, and repair from other members.
 
-use super::{assert_rows, data_files, deploy, pay, settings, snapshot, succeed};
+use super::{NOTES, assert_rows, data_files, deploy, pay, settings, snapshot, succeed};
 use crate::support::{
     Server, Settings,
     cluster::{self, Cluster},
@@ -131,4 +131,36 @@ fn standalone_node_reports_corruption_and_keeps_serving() {
     assert_eq!(health()["status"], "degraded");
     assert!(http::get(server.http, "/metrics").unwrap().body.contains("tollgate_corrupt_partitions 1"));
     assert_eq!(server.http_sql("CREATE TABLE other (id INTEGER)").status, 200);
+}
+
+#[test]
+fn standalone_node_starts_without_a_lost_file_until_it_expires() {
+    let mut server = Server::with(&Settings { partitions: 1, ..settings() });
+    let sql = |server: &Server, text: &str| succeed(server, "/api/v1/sql", &json!({ "sql": text }));
+    sql(&server, NOTES);
+    sql(&server, "CREATE VIEW texts AS SELECT text, COUNT(*) AS n FROM notes GROUP BY text");
+    sql(&server, "INSERT INTO notes VALUES (7, NOW - INTERVAL '2 days', 'lost')");
+    snapshot(&server);
+    let lost = data_files(&server);
+    snapshot(&server);
+    snapshot(&server);
+
+    server.kill();
+    for path in lost.intersection(&data_files(&server)) {
+        fs::remove_file(path).unwrap();
+    }
+    server.restart();
+    server.wait_for_log("is corrupt or missing");
+    assert_ne!(server.http_sql("SELECT text FROM notes").status, 200);
+
+    sql(&server, "INSERT INTO notes VALUES (0, NOW, 'new')");
+    sql(&server, "CREATE INDEX notes_by_text ON notes (text)");
+    sql(&server, "ALTER TABLE notes ADD USING TTL 1 DAYS ON COLUMN at");
+    snapshot(&server);
+
+    sql(&server, "DROP VIEW texts");
+    wait::until_true(|| server.http_sql("SELECT text FROM notes").status == 200).unwrap();
+    snapshot(&server);
+    server.wait_for_log("data is intact again");
+    assert_rows(&server, "notes", 1);
 }

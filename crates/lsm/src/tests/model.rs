@@ -194,7 +194,10 @@ fn every_corrupt_byte_is_detected_and_reported() {
     fixture.write(NO_CUTOFF, &(0..20).map(|time| (key(1, time), Some(vec![7; 9]))).collect());
     let list = fixture.checkpoint();
     let files = fixture.engine.files.clone();
-    let mut is_readable = || fixture.open(&list).is_ok() && read_entity(&fixture.tree, 1).is_ok();
+    let table = fixture.tree.version().runs[0].parts[0].table.clone();
+    let filter = table.footer.filter_offset..table.footer.filter_offset + crate::filter::LINE_BYTES as u64;
+    let mut is_readable =
+        || fixture.open(&list).is_ok() && read_entity(&fixture.tree, 1).is_ok_and(|found| found.len() == 20);
 
     for &entry in &list {
         let path = files.path(0, entry.id);
@@ -202,12 +205,35 @@ fn every_corrupt_byte_is_detected_and_reported() {
         for (byte, offset) in files.disk.read(&path).unwrap().into_iter().zip(0..) {
             file.write_at(offset, &[byte ^ 1]).unwrap();
             assert!(is_corruption(&verify(&*files.disk, &path, entry).unwrap_err()));
-            assert!(!is_readable(), "offset {offset}");
+            assert_eq!(
+                is_readable(),
+                entry == table.file.entry && filter.contains(&offset),
+                "offset {offset}"
+            );
             assert_eq!(files.take_corrupt(), [(0, entry)]);
             file.write_at(offset, &[byte]).unwrap();
         }
     }
     assert!(is_readable());
+}
+
+#[test]
+fn missing_file_fails_only_its_reads_and_expires() {
+    let mut fixture = Fixture::new(Sizes::TINY);
+    for (entity, time) in [(1, 10), (2, 20)] {
+        fixture.write(NO_CUTOFF, &Changes::from([(key(entity, time), Some(vec![7]))]));
+    }
+    let list = fixture.checkpoint();
+    let lost = fixture.tree.files()[0];
+    fixture.disk.files.lock().remove(&fixture.engine.files.path(0, lost.id));
+
+    fixture.open(&list).unwrap();
+    assert!(fixture.tree.has_corrupt_file());
+    read_entity(&fixture.tree, 1).unwrap_err();
+    assert_eq!(read_entity(&fixture.tree, 2).unwrap().len(), 1);
+
+    fixture.write(11, &Changes::new());
+    assert_eq!(read(&fixture.tree, &Scan::ALL).unwrap().len(), 1);
 }
 
 #[test]
@@ -225,7 +251,7 @@ fn compaction_avoids_a_corrupt_file_until_it_is_restored() {
     assert!(!fixture.tree.has_backlog());
 
     file.bytes.lock()[5] ^= 1;
-    fixture.tree.retry_corrupt_files();
+    fixture.engine.set_corrupt(0, entry, false);
     fixture.compact();
     assert!(!fixture.tree.files().contains(&entry));
     assert_eq!(read(&fixture.tree, &Scan::ALL).unwrap().len(), 1_000);

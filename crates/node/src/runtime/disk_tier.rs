@@ -153,8 +153,8 @@ impl DiskTier {
     /// Reads a whole data file, and reports it if it is corrupt.
     pub fn verify(&self, partition: u32, file: DataFile) -> io::Result<()> {
         let outcome = verify_file(&*self.files.disk, &self.files.path(partition, file.id), file);
-        if outcome.as_ref().is_err_and(tollgate_lsm::is_corruption) {
-            self.files.report_corrupt(partition, file);
+        if outcome.as_ref().err().is_none_or(tollgate_lsm::is_corruption) {
+            self.engine.set_corrupt(partition, file, outcome.is_err());
         }
         outcome
     }

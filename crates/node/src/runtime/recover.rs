@@ -4,7 +4,7 @@
 use super::{
     disk_tier::DiskTier,
     recovery_progress::RecoveryProgress,
-    snapshot_files::{SnapshotDirectory, SnapshotFiles},
+    snapshot_files::{CorruptFiles, SnapshotDirectory, SnapshotFiles},
 };
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -67,7 +67,13 @@ impl Recovery<'_> {
     fn recover(&self, log: &RecoveredGroup, through_index: u64, is_member: bool) -> Result<NodeState> {
         let recover = |id, blocks: Blocks| -> Result<_> {
             let mut report = ReplayReport::default();
-            let (mut partition, header) = self.load_snapshot(id, &mut report)?;
+            let (mut partition, mut header) = self.load_snapshot(id, CorruptFiles::Avoid, &mut report)?;
+            if report.snapshots_refused > 0 && check(log, &blocks, header.as_ref()).is_err() {
+                // The log cannot replace the corrupt files, so serve the rows that do not need them.
+                report = ReplayReport::default();
+                (partition, header) = self.load_snapshot(id, CorruptFiles::Accept, &mut report)?;
+            }
+
             let checked =
                 check(log, &blocks, header.as_ref()).map_err(|error| match report.snapshots_refused {
                     0 => error,
@@ -128,9 +134,11 @@ impl Recovery<'_> {
     fn load_snapshot(
         &self,
         id: PartitionId,
+        corrupt_files: CorruptFiles,
         report: &mut ReplayReport,
     ) -> Result<(Partition, Option<SnapshotHeader>)> {
-        let (state, header) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
+        let (state, header) =
+            self.snapshots.newest_usable(id, corrupt_files, &mut report.snapshots_refused)?.unzip();
         let state = state.unwrap_or_else(|| PartitionState::empty(Store::new(self.initial.clone())));
         Ok((Partition::new(id, state), header))
     }

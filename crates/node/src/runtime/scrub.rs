@@ -201,16 +201,21 @@ impl Scrubber {
     fn publish(&self) {
         let tier = &self.snapshots.tier;
         let failed = self.board.failed_partitions();
-        let mut state = self.board.scrub.lock();
 
-        // A file no longer matters once it has expired or been replaced.
-        state.files.retain(|_, file| tier.files.is_leased(file.id));
         let reported = tier.files.take_corrupt();
         if !reported.is_empty() {
             for (partition, file) in tier.current_files().into_iter().filter(|file| reported.contains(file)) {
-                state.files.insert((partition as PartitionId, file.id), file);
+                let partition = partition as PartitionId;
+                let is_new = self.board.scrub.lock().files.insert((partition, file.id), file).is_none();
+                if is_new {
+                    self.snapshot_if_irreplaceable(partition, file);
+                }
             }
         }
+
+        // A file no longer matters once it has expired or been replaced.
+        let mut state = self.board.scrub.lock();
+        state.files.retain(|_, file| tier.files.is_leased(file.id));
 
         let mut problems = Vec::new();
         let mut integrity = Integrity::Intact;
@@ -244,13 +249,27 @@ impl Scrubber {
         });
     }
 
+    /// Takes a snapshot on a standalone node, because recovery could not replay the logged changes to rows in
+    /// a corrupt file. Does nothing while recovery can avoid the file by using the previous snapshot.
+    fn snapshot_if_irreplaceable(&self, partition: PartitionId, file: DataFile) {
+        let previous_files = || {
+            let (group, index) = snapshot::parse_file_name(&self.snapshots.newest_name(partition).ok()?)?;
+            self.snapshots.files_below(group, index).ok()
+        };
+
+        if !self.config.cluster.is_enabled() && previous_files().is_some_and(|files| files.contains(&file)) {
+            let _ = self.snapshot_requests.send(Request::TakeOne(partition, oneshot::channel().0));
+        }
+    }
+
     fn remedy(&self) -> &'static str {
         if self.config.cluster.is_enabled() {
             "this node repairs itself from another member. Check the disk, and restore a backup if no member \
              has an intact copy"
         } else {
-            "calls that need its rows fail, and expiry may stop. Check the disk, and restore a backup with \
-             `tollgate restore` (see docs/operations/backup.md)"
+            "calls that need its rows fail until they expire. If their table has a materialized view, they \
+             expire only after you drop the view. Check the disk, and to recover the rows, restore a backup \
+             (see docs/concepts/storage-tiers.md)"
         }
     }
 }

@@ -16,7 +16,7 @@ use tollgate_cluster::{
     replica::{FOUNDING_INDEX, Position},
     snapshot::{self, RetainedSnapshots, Snapshot, SnapshotHeader, SnapshotWriter},
 };
-use tollgate_disk::{Disk, WriteThrottle};
+use tollgate_disk::{DataFile, Disk, WriteThrottle};
 use tollgate_engine::{
     call::PartitionId,
     partition::{PartitionState, PositionedSnapshot},
@@ -29,6 +29,15 @@ use tollgate_storage::{
 
 /// Maximum size of the data files of one partition that recovery verifies in full.
 const VERIFIED_BYTES_MAX: u64 = 16 << 20;
+
+/// The treatment of a snapshot whose new data files are corrupt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CorruptFiles {
+    /// The previous snapshot is used instead.
+    Avoid,
+    /// The snapshot is used, and the reads that need those files fail.
+    Accept,
+}
 
 /// The snapshot directory and the context needed to read its files.
 #[derive(Clone)]
@@ -64,6 +73,7 @@ impl SnapshotDirectory {
     pub(super) fn newest_usable(
         &self,
         partition: PartitionId,
+        corrupt_files: CorruptFiles,
         skipped: &mut u64,
     ) -> Result<Option<(PartitionState, SnapshotHeader)>> {
         let mut skip = |reason: &dyn std::fmt::Display| {
@@ -84,10 +94,14 @@ impl SnapshotDirectory {
 
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
             let catalog = self.catalog_of(&snapshot)?;
-            match self
-                .verify_new_files(&snapshot.head, VERIFIED_BYTES_MAX)
-                .and_then(|()| self.load(&snapshot, catalog))
-            {
+            let loaded = self.load(&snapshot, catalog).and_then(|loaded| {
+                if corrupt_files == CorruptFiles::Avoid {
+                    self.verify_new_files(&snapshot.head, VERIFIED_BYTES_MAX)?;
+                }
+                Ok(loaded)
+            });
+
+            match loaded {
                 Ok((state, trees)) => {
                     self.tier.set_trees(partition, trees);
                     return Ok(Some((state, snapshot.head)));
@@ -112,17 +126,23 @@ impl SnapshotDirectory {
             return Ok(());
         }
 
-        let previous = self.newest_below(head.group, head.meta.index)?;
-        let shared = previous.and_then(|name| self.tier.files_of(&name).ok()).unwrap_or_default();
+        let shared = self.files_below(head.group, head.meta.index)?;
         let mut budget = bytes_max;
         for &file in head.files.iter().rev() {
-            if file.bytes <= budget && shared.iter().all(|other| other.id != file.id) {
-                budget -= file.bytes;
+            let is_selected = file.bytes <= budget || self.tier.files.is_reported(file.id);
+            if is_selected && shared.iter().all(|other| other.id != file.id) {
+                budget = budget.saturating_sub(file.bytes);
                 self.tier.verify(head.group, file)?;
             }
         }
 
         Ok(())
+    }
+
+    /// Returns the data files of a partition's last snapshot before `index`, if there is a readable one.
+    pub(super) fn files_below(&self, partition: u32, index: u64) -> Result<Vec<DataFile>> {
+        let name = self.newest_below(partition, index)?;
+        Ok(name.and_then(|name| self.tier.files_of(&name).ok()).unwrap_or_default())
     }
 
     /// Loads a snapshot file from another node without retaining it.

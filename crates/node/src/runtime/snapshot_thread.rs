@@ -290,10 +290,11 @@ impl Snapshots {
     }
 
     fn is_due(&self) -> bool {
+        let needs_maintenance =
+            self.memory.has_unbuilt_indexes() || self.memory.needs_maintenance() && !self.is_disk_low();
         let is_wanted = self.uncovered_bytes() > self.source.config.snapshot.log_bytes
             || self.memory.is_short && self.memory.can_shrink()
-            || self.memory.has_unbuilt_indexes()
-            || self.memory.needs_maintenance() && !self.is_disk_low()
+            || needs_maintenance && !self.is_maintenance_paused()
             || self.source.replication.read(Consensus::needs_snapshots);
         is_wanted && self.may_retry()
     }

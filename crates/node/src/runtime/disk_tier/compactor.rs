@@ -21,8 +21,6 @@ use tollgate_sys::clock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a tree is left alone after its compaction has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Interval between attempts to merge corrupt files, which an operator may have restored.
-const CORRUPT_RETRY_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval between purges of the expired rows that share a file with others. It follows the wall clock, so
 /// that restarts do not postpone it.
 const EXPIRED_PURGE_INTERVAL_US: i64 = 7 * 24 * 3_600 * 1_000_000;
@@ -56,7 +54,6 @@ struct Compactor<'a> {
 impl Compactor<'_> {
     fn run(&mut self, requests: &Receiver<Request>) {
         let mut period = clock::wall_us() / EXPIRED_PURGE_INTERVAL_US;
-        let mut retried_at = clock::now();
         let mut is_busy = false;
 
         loop {
@@ -74,13 +71,6 @@ impl Compactor<'_> {
                 && let Err(error) = self.purge(Purge::Expired)
             {
                 tracing::warn!("cannot purge expired rows from the data files: {error}");
-            }
-
-            if retried_at.elapsed() >= CORRUPT_RETRY_INTERVAL {
-                for (_, _, tree) in self.tier.trees() {
-                    tree.retry_corrupt_files();
-                }
-                retried_at = clock::now();
             }
 
             is_busy = self.compact();

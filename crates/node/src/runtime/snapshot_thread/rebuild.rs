@@ -4,7 +4,10 @@
 //! the partition at the same log position, so Raft is not involved: the member keeps its log and its vote.
 
 use super::{CHECK_INTERVAL, Snapshots};
-use crate::runtime::{executors::READ_SNAPSHOT_TIMEOUT, recover::Spiller, replication::Replication};
+use crate::runtime::{
+    executors::READ_SNAPSHOT_TIMEOUT, recover::Spiller, replication::Replication,
+    snapshot_files::CorruptFiles,
+};
 use anyhow::{Context, Result, ensure};
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{consensus::Consensus, replica::FOUNDING_INDEX};
@@ -58,7 +61,7 @@ impl Snapshots {
                 self.repeat_purge(file)?;
                 self.files.directory.load_received(id, file)?
             }
-            None => match self.files.directory.newest_usable(id, &mut 0)? {
+            None => match self.files.directory.newest_usable(id, CorruptFiles::Avoid, &mut 0)? {
                 Some((state, _)) => state,
                 None => PartitionState::empty(Store::new(Arc::default())),
             },

@@ -71,6 +71,12 @@ impl Snapshots {
         self.source.space.available_bytes() == 0
     }
 
+    /// Returns whether maintenance should wait, because a corrupt file may keep it from making progress.
+    pub(super) fn is_maintenance_paused(&self) -> bool {
+        self.reclaim.finished.elapsed() < BUSY_DELAY
+            && !self.source.board.scrub.lock().partitions().is_empty()
+    }
+
     /// Updates the space budget after the snapshot files have changed.
     pub(super) fn measure_snapshot_files(&mut self) {
         let entries = fs::read_dir(&self.files.directory.path).into_iter().flatten().flatten();
