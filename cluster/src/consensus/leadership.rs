@@ -393,6 +393,7 @@ impl Consensus {
             && self.replica.members().has_voter(self.replica.member())
             && !self.leadership.has_commit_timed_out
             && !self.has_failed_partition()
+            && !self.storage.is_replacing_partition
             && !self.is_stalled(Component::Peers)
             && self.leadership.clock_skew_ticks < CLOCK_SKEW_TICKS
     }

@@ -23,6 +23,7 @@ pub(super) struct StorageState {
     pub(super) is_indexing: bool,
     pub(super) log_budget_bytes: Option<u64>,
     pub(super) is_log_pinned: bool,
+    pub(super) is_replacing_partition: bool,
 }
 
 impl Consensus {
@@ -101,6 +102,12 @@ impl Consensus {
     /// Returns whether this member's partitions are about to be replaced, and a quorum has intact copies.
     pub fn may_discard_partitions(&self) -> bool {
         self.snapshots.is_receiving() && self.has_healthy_quorum_of_followers()
+    }
+
+    /// Records whether a repaired partition is being swapped in. A leader ends its epoch for that time, but
+    /// remains the Raft leader.
+    pub fn set_replacing_partition(&mut self, is_replacing: bool) {
+        self.storage.is_replacing_partition = is_replacing;
     }
 
     /// Suspends or resumes the compaction of the log.

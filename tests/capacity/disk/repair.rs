@@ -119,6 +119,28 @@ fn members_that_are_corrupt_in_different_partitions_converge() {
 }
 
 #[test]
+fn leader_without_an_intact_successor_is_repaired() {
+    let mut cluster = flushed_cluster(2, SCRUBBING);
+    for node in &mut cluster.nodes {
+        node.kill();
+
+        // No member can repair partition 1.
+        let mut paths = data_files(node);
+        paths.retain(|path| path.to_string_lossy().contains("/00000001-"));
+        fs::remove_file(paths.first().unwrap()).unwrap();
+    }
+    for node in &mut cluster.nodes {
+        node.spawn();
+    }
+
+    let leader = cluster.leader();
+    let leader = &cluster.nodes[leader];
+    flip(leader, 0);
+    leader.wait_for_log("repaired a partition from another member");
+    succeed(leader, "/api/v1/sql", &json!({ "sql": "CREATE TABLE other (id INTEGER)" }));
+}
+
+#[test]
 fn standalone_node_reports_corruption_and_keeps_serving() {
     let server = Server::with(&Settings { partitions: 1, sections: SCRUBBING, ..settings() });
     deploy(&server);

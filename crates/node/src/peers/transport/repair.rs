@@ -30,7 +30,7 @@ impl Transport {
         partitions
     }
 
-    /// Repairs partitions whenever this node is not serving as the leader.
+    /// Repairs partitions in any role, because a corrupt leader may have no eligible successor.
     pub(super) async fn run_repairs(self: Arc<Self>) {
         let replication = &self.cluster.replication;
         let mut delay = MAINTENANCE_INTERVAL;
@@ -47,11 +47,9 @@ impl Transport {
 
             let mut has_failed = false;
             for &partition in &partitions {
-                if replication.leadership().leader_epoch.is_none() {
-                    replication.change(|consensus| consensus.pin_log(true));
-                    has_failed |= !self.repair(partition).await;
-                    replication.change(|consensus| consensus.pin_log(false));
-                }
+                replication.change(|consensus| consensus.pin_log(true));
+                has_failed |= !self.repair(partition).await;
+                replication.change(|consensus| consensus.pin_log(false));
             }
 
             delay = if has_failed { RETRY_DELAY_MAX.min(2 * delay) } else { MAINTENANCE_INTERVAL };

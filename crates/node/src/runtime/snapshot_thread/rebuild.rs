@@ -1,7 +1,8 @@
-//! Rebuilding of a corrupt or failed partition on a running follower.
+//! Rebuilding of a corrupt or failed partition on a running member.
 //!
 //! Like crash recovery, a rebuild loads a snapshot and replays the local WAL on top. The result replaces
-//! the partition at the same log position, so Raft is not involved: the member keeps its log and its vote.
+//! the partition at the same log position, so the member keeps its log and its vote. A leader suspends calls
+//! only for the final swap.
 
 use super::{CHECK_INTERVAL, Snapshots};
 use crate::runtime::{
@@ -89,9 +90,16 @@ impl Snapshots {
             }
         }
 
+        self.source.replication.change(|consensus| consensus.set_replacing_partition(true));
+        let outcome = self.swap(replay);
+        self.source.replication.change(|consensus| consensus.set_replacing_partition(false));
+        outcome
+    }
+
+    fn swap(&self, replay: Replay) -> Result<()> {
         let board = self.source.board.clone();
         let (reply, outcome) = crossbeam::channel::bounded(1);
-        self.source.executors.visit(id, move |partition| {
+        self.source.executors.visit(replay.partition.id, move |partition| {
             let replaced = replay.replace(partition);
             board.publish(partition, true);
             let _ = reply.send(replaced);
@@ -150,7 +158,7 @@ impl Replay {
     /// Catches up with `current` and replaces it.
     fn replace(mut self, current: &mut Partition) -> Result<()> {
         let index = current.applied_index();
-        ensure!(!current.is_serving(), "this node has become the leader");
+        ensure!(!current.is_serving(), "the partition is still serving calls");
         ensure!(self.partition.applied_index() <= index, "the snapshot is ahead of this node's log");
 
         while self.partition.applied_index() < index {
