@@ -132,6 +132,36 @@ impl Nodes {
 }
 
 #[test]
+fn every_member_retains_the_entries_that_the_backup_lacks() {
+    let mut nodes = Nodes::three();
+    for _ in 0..4 {
+        nodes.propose();
+    }
+    nodes.run(SECOND);
+
+    let (last, _) = nodes.0[0].consensus.committed_and_last_index();
+    nodes.0[0].consensus.record_backup(last - 2);
+    for node in &mut nodes.0 {
+        node.consensus.retain_log_for_backup(true);
+        node.consensus.record_snapshots(last, Some(last));
+    }
+
+    let start = |node: &Node| (0..=last).find(|&index| node.consensus.term_of(index).is_some());
+    nodes.run(SECOND);
+    assert!(nodes.0.iter().all(|node| start(node) == Some(last - 3)));
+
+    nodes.0[0].consensus.retain_log_for_backup(false);
+    nodes.run(SECOND);
+    assert_eq!(start(&nodes.0[0]), Some(last));
+    assert!(nodes.0[0].consensus.is_backup_awaited());
+
+    nodes.0[0].consensus.record_backup(last);
+    nodes.run(SECOND);
+    assert_eq!(start(&nodes.0[1]), Some(last - 1));
+    assert!(!nodes.0[0].consensus.is_backup_awaited());
+}
+
+#[test]
 fn exited_leader_is_replaced_within_two_ticks() {
     for behind in [1, 2] {
         let mut nodes = Nodes::three();

@@ -1,6 +1,10 @@
 //! Backups of the disk tier, and restoring to another partition count.
 
-use crate::support::{Server, Settings, cluster::Cluster, http, programs, wait};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, run_cli},
+    http, programs, wait,
+};
 use serde_json::{Value as Json, json};
 use std::{
     collections::BTreeMap,
@@ -239,4 +243,16 @@ fn logs_of_successive_leaders_restore_as_one() {
         assert_eq!(answers(&restored, count), expected);
         pay(&restored, count..count + 1);
     }
+}
+
+#[test]
+fn erasure_between_two_backups_leaves_no_gap() {
+    let backup = tempfile::tempdir().unwrap();
+    let server = start(format!("[backup]\nto = {:?}\nevery_ms = '10m'\n", backup.path()));
+    pay(&server, 0..10);
+    let expected = answers(&server, 10);
+    let until = PointInTime(clock::wall_us()).to_string();
+
+    run_cli(&server, &["rules", "erase", "p", "user", "3"]);
+    assert_eq!(answers(&restore(backup.path(), 4, &["--until", &until]), 10), expected);
 }

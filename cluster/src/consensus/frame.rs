@@ -75,6 +75,10 @@ pub struct Heartbeat {
     pub pause: Pause,
     /// Its progress in removing deleted rows from its files.
     pub purge: PurgeProgress,
+    /// The last entry that continuous backup is known to have.
+    pub backup_index: u64,
+    /// Whether the compaction of its log waits for the next backup.
+    pub awaits_backup: bool,
 }
 
 impl Heartbeat {

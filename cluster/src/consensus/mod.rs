@@ -13,6 +13,7 @@
 //! - `leadership`: leader epochs, handover and failover.
 //! - `members`: membership changes.
 //! - `snapshots`: log retention and snapshot catch-up.
+//! - `backup`: log retention for continuous backup.
 //! - `digests`: replica divergence detection.
 //! - `pause`: the cluster-wide write pause.
 //! - `purge`: removal of deleted rows from files.
@@ -22,6 +23,7 @@
 //! - `storage`: corrupt data and low disk space.
 //! - `view`: cluster status for other components.
 
+mod backup;
 mod digests;
 mod frame;
 mod leadership;
@@ -204,6 +206,7 @@ pub struct Consensus {
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
     storage: storage::StorageState,
+    backup: backup::BackupState,
 }
 
 impl Consensus {
@@ -260,6 +263,7 @@ impl Consensus {
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
             storage: storage::StorageState::default(),
+            backup: backup::BackupState::default(),
         })
     }
 
@@ -290,6 +294,7 @@ impl Consensus {
         if let Frame::Heartbeat(heartbeat) = &frame {
             self.record_leader_heartbeat(from, heartbeat);
             self.assist_recovery(heartbeat);
+            self.record_backup(heartbeat.backup_index);
         }
 
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
@@ -409,6 +414,8 @@ impl Consensus {
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,
             purge: self.purge,
+            backup_index: self.backup_index(),
+            awaits_backup: self.awaits_backup(),
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
             impediment: self.ineligibility(),
             has_clock_jumped: self.leadership.has_clock_jumped,

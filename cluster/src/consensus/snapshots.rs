@@ -24,7 +24,7 @@ pub(super) struct SnapshotRetention {
     /// The index of the latest snapshots, if not yet reported to Raft.
     newest_index: Option<u64>,
     /// The index to compact up to, and the total bytes appended when compaction was first deferred.
-    pending_compaction: Option<(u64, u64)>,
+    pub(super) pending_compaction: Option<(u64, u64)>,
     offered: Option<SnapshotMeta>,
     may_be_corrupt: bool,
     /// The leader's offer whose files are being fetched.
@@ -93,7 +93,7 @@ impl Consensus {
     }
 
     /// Reports new snapshots to Raft once the local log is durable up to their index. Then compacts the log,
-    /// unless a live follower still needs the entries.
+    /// unless the backup or a live follower still needs the entries.
     pub(super) fn trim_log(&mut self) {
         let durable_index = self.replica.applied_index();
         let newest = self.snapshots.newest_index.take_if(|index| *index <= durable_index);
@@ -106,7 +106,12 @@ impl Consensus {
         if self.snapshots.newest_index.is_some() || self.storage.is_log_pinned {
             return;
         }
-        let Some((index, since_bytes)) = self.snapshots.pending_compaction else { return };
+        let Some((wanted_index, since_bytes)) = self.snapshots.pending_compaction else { return };
+        let start_index = self.replica.start_index();
+        let index = wanted_index.min(self.compaction_limit().max(start_index));
+        if index == start_index && index < wanted_index {
+            return;
+        }
 
         // A stalled follower must not keep this node from freeing disk space.
         let is_low = self.ineligibility() == Some(Ineligibility::Space);
@@ -122,7 +127,8 @@ impl Consensus {
             return;
         }
 
-        self.snapshots.pending_compaction = None;
+        self.snapshots.pending_compaction =
+            (index < wanted_index).then_some((wanted_index, self.replica.appended_bytes()));
         if let Some(meta) = self.meta_at(index) {
             self.replica.compact(&meta);
         }

@@ -1,15 +1,16 @@
-//! Log access for backups: pinned segment files to copy from, and a reader for the copies.
+//! Log access for backups and the scrub: pinned segment files, and a reader for their copies.
 //!
 //! A copied segment ends exactly at its last record. It cannot contain a torn write, so any invalid data is
 //! corruption.
 
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tollgate_disk::DiskFile;
 
 use super::batch::GroupAppend;
-use super::format::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{self, RECORD_ALIGN, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::index::{Location, LogIndex};
 use super::segment::{parse_segment_name, segment_name};
 use crate::{UnsupportedVersion, check_version};
@@ -23,6 +24,40 @@ pub struct LogFile {
     pub bytes: u64,
     /// The open file.
     pub file: Arc<dyn DiskFile>,
+}
+
+impl LogFile {
+    /// Verifies the header and every record, one at a time. `reader` reads the file from its start.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidData` or `UnexpectedEof` if the segment is corrupt.
+    pub fn verify(&self, reader: &mut dyn Read) -> io::Result<()> {
+        let corrupt = |offset: u64| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("invalid data at offset {offset}"))
+        };
+        let mut header = [0; SEGMENT_HEADER_BYTES as usize];
+        reader.read_exact(&mut header)?;
+        SegmentHeader::decode(&header).map_err(|_| corrupt(0))?;
+
+        let mut offset = SEGMENT_HEADER_BYTES;
+        while offset < self.bytes {
+            let mut header = [0; RECORD_HEADER_BYTES];
+            reader.read_exact(&mut header)?;
+            let length = format::record_len(&header).filter(|&length| length as u64 <= self.bytes - offset);
+            let length = length.ok_or_else(|| corrupt(offset))?;
+
+            let mut record = header.to_vec();
+            record.resize(length.next_multiple_of(RECORD_ALIGN as usize), 0);
+            reader.read_exact(&mut record[RECORD_HEADER_BYTES..])?;
+            record.truncate(length);
+
+            let decoded = format::decode_record_exact(self.number, offset, &Bytes::from(record));
+            offset = decoded.ok_or_else(|| corrupt(offset))?.end();
+        }
+
+        Ok(())
+    }
 }
 
 /// A point-in-time view of the durable log, ending at a record boundary.

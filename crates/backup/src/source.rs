@@ -26,7 +26,6 @@ use tollgate_lsm::Lease;
 use tollgate_node::runtime::{
     directory,
     disk_tier::{self, DiskTier},
-    log_thread,
     replication::Replication,
 };
 use tollgate_sys::clock;
@@ -89,7 +88,8 @@ impl Source {
                 let (index, _) = consensus.committed_and_last_index();
                 consensus.term_of(index).map(|term| Position { term, index })
             });
-            let log = borrow_log(replication)?;
+            let log =
+                replication.borrow_log(BORROW_TIMEOUT).context("timed out waiting for the log thread")?;
 
             let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
             let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
@@ -276,12 +276,6 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
     }
 
     Ok(found)
-}
-
-fn borrow_log(replication: &Replication) -> Result<LogFiles> {
-    let (sender, files) = crossbeam::channel::bounded(1);
-    replication.send_to_log(log_thread::Request::Lend(sender));
-    files.recv_timeout(BORROW_TIMEOUT).context("timed out waiting for the log thread")
 }
 
 /// Returns whether the log is complete or every partition has a snapshot at or after the log's `start` index.

@@ -186,3 +186,20 @@ fn standalone_node_starts_without_a_lost_file_until_it_expires() {
     server.wait_for_log("data is intact again");
     assert_rows(&server, "notes", 1);
 }
+
+#[test]
+fn scrub_replaces_a_corrupt_log_segment_before_recovery_needs_it() {
+    let mut server = Server::with(&Settings { sections: SCRUBBING, ..settings() });
+    deploy(&server);
+    pay(&server, 0..10);
+
+    let path = server.data_directory().join("log").join(tollgate_cluster::log::segment_file_name(1));
+    fs::File::options().write(true).open(&path).unwrap().write_all_at(b"corrupt", 100).unwrap();
+    server.wait_for_log("is being replaced by a snapshot");
+    server.wait_for_log("data is intact again");
+    assert!(!path.exists());
+
+    server.kill();
+    server.restart();
+    assert_rows(&server, "pays", 10);
+}

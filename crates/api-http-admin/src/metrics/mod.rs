@@ -331,6 +331,8 @@ fn backup(out: &mut Exposition, backup: &BackupStatus) {
     out.gauge("tollgate_backup_failing", "1 while writing or pruning backups fails.")
         .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
     out.counter("tollgate_backup_failures_total", "Failed backup attempts.").value(backup.failures);
+    out.counter("tollgate_backup_gaps_total", "Gaps in the recovery window of the backup.")
+        .value(backup.gaps);
     out.counter(
         "tollgate_backup_written_bytes_total",
         "Write-ahead log and snapshot bytes copied to the backup.",

@@ -12,6 +12,9 @@
 //! the files of the newest backup, and splices its own log onto theirs. It drops them once its own files
 //! suffice.
 //!
+//! If there is no backup to continue, the copier needs a *base*: one complete set of snapshots. It keeps
+//! uploading the log meanwhile, so that the node need not retain it, but writes no manifest.
+//!
 //! The caller handles timing and leadership, and the pruner deletes pieces.
 
 use crate::{
@@ -54,6 +57,14 @@ pub(super) struct Outcome {
     pub is_caught_up: bool,
 }
 
+/// The state of the snapshots from which the uploaded log can be restored.
+enum Base {
+    Missing,
+    /// The uploaded part of each file. The node may since have replaced them.
+    Partial(BTreeMap<String, StoredFile>),
+    Complete,
+}
+
 /// The state of continuous backup during one leader epoch.
 pub(super) struct Copier<'a> {
     target: &'a dyn Target,
@@ -68,6 +79,9 @@ pub(super) struct Copier<'a> {
     last: Option<Manifest>,
     /// Whether `last` was taken in this leader epoch.
     has_backed_up: bool,
+    base: Base,
+    /// The end of the last backup, if the node's log was found not to continue it.
+    pub(super) gap_from_us: Option<i64>,
     newest_us: i64,
     /// Names and sizes of the pieces found in the target, used to resume an interrupted first backup.
     present: BTreeSet<(String, u64)>,
@@ -78,13 +92,17 @@ impl<'a> Copier<'a> {
     pub(super) fn new(archive: &Archive<'a>, member: u64, retention_s: u64) -> Copier<'a> {
         let latest = archive.backups().iter().rfind(|backup| backup.member == Some(member));
         let files = || latest.into_iter().flat_map(|backup| &backup.files);
+        let last = archive.backups().last().filter(|newest| newest.member.is_some()).cloned();
+
         Copier {
             target: archive.target,
             member,
             retention_s,
             copied: files().map(|file| (file.name.clone(), file.clone())).collect(),
             pinned: files().map(|file| (file.name.clone(), file.pieces.len())).collect(),
-            last: archive.backups().last().filter(|newest| newest.member.is_some()).cloned(),
+            base: if last.is_some() { Base::Complete } else { Base::Missing },
+            last,
+            gap_from_us: None,
             has_backed_up: false,
             newest_us: archive.backups().last().map_or(0, |backup| backup.taken_us),
             present: BTreeSet::new(),
@@ -96,7 +114,7 @@ impl<'a> Copier<'a> {
         Request { files: self.copied.values().map(StoredFile::state).collect() }
     }
 
-    /// Uploads new log data and any required snapshots, then writes the manifest. Returns `None` if
+    /// Uploads new log data, then writes the manifest if there is a base. Returns `None` if
     /// `on_progress` cancels the backup.
     pub(super) fn back_up(
         &mut self,
@@ -115,9 +133,6 @@ impl<'a> Copier<'a> {
 
         if self.last.is_none() && self.copied.is_empty() {
             self.present = self.target.list("pieces")?.into_iter().collect();
-        }
-        if self.last.is_none() && !self.copy_snapshots(files, on_progress)? {
-            return Ok(None);
         }
 
         let is_caught_up = snapshots(offer).all(|file| self.is_copied(file));
@@ -152,21 +167,73 @@ impl<'a> Copier<'a> {
             backup.inherited = inherited;
             backup.files.extend(deleted);
         }
-        backup.files.sort_by_key(|file| (file.segment().is_none(), file.name.clone()));
+        sort_files(&mut backup);
         if !on_progress(0) {
             return Ok(None);
         }
 
-        let taken_us = self.commit_manifest(backup, replaces)?;
+        let taken_us = backup.taken_us;
+        if self.has_base() || is_caught_up && spliced.is_none() {
+            self.commit_manifest(backup, replaces && self.has_base())?;
+        } else {
+            self.last = Some(backup);
+        }
+
+        self.has_backed_up = true;
         Ok(Some(Outcome { taken_us, is_caught_up }))
     }
 
-    fn commit_manifest(&mut self, backup: Manifest, replaces: bool) -> Result<i64> {
+    /// Returns whether the uploaded log can be restored.
+    pub(super) fn has_base(&self) -> bool {
+        matches!(self.base, Base::Complete)
+    }
+
+    /// Returns whether [`Copier::copy_base`] must be called with the same files as before.
+    pub(super) fn is_copying_base(&self) -> bool {
+        matches!(self.base, Base::Partial(_))
+    }
+
+    /// Makes an unfinished base start over from the node's current files. It reuses those that are uploaded.
+    pub(super) fn restart_base(&mut self) {
+        if self.is_copying_base() {
+            self.base = Base::Missing;
+        }
+    }
+
+    /// Uploads more of the base, and writes the first manifest once it is complete. A new base starts from
+    /// the files of the preceding [`Copier::back_up`].
+    pub(super) fn copy_base(&mut self, files: &dyn Files, on_progress: ProgressCallback<'_>) -> Result<()> {
+        let mut base = match std::mem::replace(&mut self.base, Base::Missing) {
+            Base::Partial(base) => base,
+            _ => self.copied.clone(),
+        };
+        base.retain(|_, file| file.segment().is_none());
+
+        // The base is tracked separately, because `reconcile` forgets the files that the node has replaced.
+        std::mem::swap(&mut self.copied, &mut base);
+        let outcome = self.copy_snapshots(files, on_progress);
+        std::mem::swap(&mut self.copied, &mut base);
+
+        // Another base can reuse the uploads.
+        self.copied.extend(base.clone());
+        if !outcome? {
+            self.base = Base::Partial(base);
+            return Ok(());
+        }
+
+        let mut backup = self.last.clone().expect("the log is uploaded before the base");
+        backup.files.retain(|file| !base.contains_key(&file.name));
+        backup.files.extend(base.into_values());
+        sort_files(&mut backup);
+        self.commit_manifest(backup, false)
+    }
+
+    fn commit_manifest(&mut self, backup: Manifest, replaces: bool) -> Result<()> {
         // Update this first, because the write may succeed even if its response is lost.
         self.newest_us = backup.taken_us;
         self.target.put(&backup.name(), backup.render().as_bytes())?;
         self.present.clear();
-        self.has_backed_up = true;
+        self.base = Base::Complete;
 
         let previous = self.last.replace(backup);
         if replaces
@@ -176,7 +243,7 @@ impl<'a> Copier<'a> {
             tracing::debug!("cannot delete a superseded backup; it remains until it expires: {error:#}");
         }
 
-        Ok(self.newest_us)
+        Ok(())
     }
 
     /// Uploads the missing snapshots. Returns whether all of them are now complete.
@@ -238,6 +305,13 @@ impl<'a> Copier<'a> {
             self.last = self.last.take().and_then(|last| self.splice(last, files));
         }
 
+        if self.last.is_none() {
+            if self.has_base() {
+                self.gap_from_us = Some(self.newest_us);
+            }
+            self.base = Base::Missing;
+        }
+
         self.pinned.retain(|name, _| self.copied.contains_key(name));
     }
 
@@ -279,7 +353,12 @@ impl<'a> Copier<'a> {
         while !self.is_copied(file) {
             let mut stored = self.copied.get(name).cloned().unwrap_or_else(|| StoredFile::empty(name));
             let pinned = self.pinned.get(name).copied().unwrap_or(0);
-            stored.pieces.truncate(unmerged_piece_count(&stored.pieces, pinned, file.bytes - stored.bytes()));
+            let unmerged = unmerged_piece_count(&stored.pieces, pinned, file.bytes - stored.bytes());
+
+            // Merging reads the pieces again, which must not replace an intact copy with a corrupt one.
+            while stored.pieces.len() > unmerged && has_intact_last_piece(files, &stored) {
+                stored.pieces.pop();
+            }
 
             let offsets = (stored.bytes()..file.bytes).step_by(PIECE_BYTES as usize);
             let offsets: Vec<u64> = offsets.take(CONCURRENT_PIECES).collect();
@@ -318,6 +397,10 @@ impl<'a> Copier<'a> {
     }
 }
 
+fn sort_files(backup: &mut Manifest) {
+    backup.files.sort_by_key(|file| (file.segment().is_none(), file.name.clone()));
+}
+
 /// Returns the length of the prefix that the target already has, for each offered file.
 fn offsets(offer: &Offer) -> BTreeMap<&str, u64> {
     offer.files.iter().map(|offered| (offered.file.name.as_str(), offered.from)).collect()
@@ -334,6 +417,13 @@ fn read(files: &dyn Files, name: &str, offset: u64, bytes: u64) -> Result<Vec<u8
     let mut content = vec![0; bytes as usize];
     files.read_at(name, offset, &mut content).with_context(|| format!("cannot read {name}"))?;
     Ok(content)
+}
+
+fn has_intact_last_piece(files: &dyn Files, stored: &StoredFile) -> bool {
+    stored.pieces.last().is_some_and(|piece| {
+        let content = read(files, &stored.name, stored.bytes() - piece.bytes, piece.bytes);
+        content.is_ok_and(|content| crc32c::crc32c(&content) == piece.crc)
+    })
 }
 
 /// Returns the number of leading pieces that remain unchanged when a file grows by `new_bytes`.

@@ -17,7 +17,7 @@ use crate::{
     target::{self, Retries, Target},
 };
 use anyhow::{Context, Result, ensure};
-use copier::{Copier, Files};
+use copier::{Copier, Files, ProgressCallback};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use pruner::Pruner;
@@ -26,7 +26,10 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_cluster::{consensus::LeaderEpoch, log::Position};
+use tollgate_cluster::{
+    consensus::{Consensus, LeaderEpoch},
+    log::Position,
+};
 use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{
     disk_tier::DiskTier,
@@ -38,6 +41,8 @@ use tollgate_sys::{clock, threads::lower_priority};
 
 /// Interval at which a follower checks whether it has become the leader.
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between backups while a member needs one in order to truncate its log.
+const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between pruning runs, capped at the retention period.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 /// Time that unreferenced pieces are retained so that running restores can finish, capped at the retention
@@ -234,53 +239,100 @@ impl Worker {
 
             // Dropping the sender at the end of this closure stops the pruner.
             let _end = end;
+            let mut base = None;
             let mut is_last = false;
             while self.parts.is_leader(leader_epoch) {
                 let next = clock::now() + config.backup.interval();
-                if let Err(error) = self.back_up(&mut copier, &*target, pruning, leader_epoch, next) {
-                    self.record_failure(&error);
+                let outcome = self.back_up(&mut copier, &mut base, &*target, pruning, leader_epoch, next);
+                if let Err(error) = &outcome {
+                    self.record_failure(error);
                 }
                 if is_last {
                     break;
                 }
 
-                is_last = !wait(&self.stopped, next);
+                if outcome.is_ok() {
+                    self.pause(clock::now(), next);
+                } else {
+                    wait(&self.stopped, next);
+                }
+                is_last = !wait(&self.stopped, clock::now());
             }
 
             Ok(())
         })
     }
 
-    /// Takes one backup, then uploads new snapshots until the next backup is due at `next`.
+    /// Sleeps until `until`. Returns `false` early if the node stops, or if a member awaits a backup and
+    /// [`AWAITED_INTERVAL`] has passed since `started`.
+    fn pause(&self, started: Instant, until: Instant) -> bool {
+        while wait(&self.stopped, until.min(clock::now() + AWAITED_INTERVAL)) {
+            if started.elapsed() >= AWAITED_INTERVAL
+                && self.parts.replication.read(Consensus::is_backup_awaited)
+            {
+                break;
+            }
+            if clock::now() >= until {
+                return true;
+            }
+        }
+
+        false
+    }
+
+    /// Takes one backup, then uploads new snapshots until the next backup is due at `next`. `base` holds the
+    /// files of an unfinished base.
     fn back_up(
         &mut self,
         copier: &mut Copier<'_>,
+        base: &mut Option<Source>,
         target: &dyn Target,
         pruning: &Mutex<PruningState>,
         leader_epoch: LeaderEpoch,
         next: Instant,
     ) -> Result<()> {
-        let BackupParts { config, board, .. } = &self.parts;
+        let config = self.parts.config.clone();
+        let board = self.parts.board.clone();
         let status = &board.backup;
+
+        // A base retains files that the node may have replaced.
+        if self.parts.disk_tier.space.available_bytes() == 0 {
+            copier.restart_base();
+            *base = None;
+        }
+
+        // The files that are opened afterward contain this entry.
+        let (index, _) = self.parts.replication.read(Consensus::committed_and_last_index);
         let source = self.parts.open(&copier.request())?;
+        let taken_us = source.offer.taken_us;
         let mut limiter = RateLimiter::new(config.snapshot.bytes_per_second);
         let mut on_progress = |bytes| {
             status.lock().written_bytes += bytes;
             limiter.spend(bytes);
             self.parts.is_leader(leader_epoch)
         };
-        let Some(outcome) = copier.back_up(&source, &mut on_progress)? else { return Ok(()) };
-
-        {
-            let mut status = status.lock();
-            if status.last_success_us == 0 || status.error.is_some() {
-                tracing::info!("backing up to {}", target.describe());
-            }
-
-            status.last_success_us = source.offer.taken_us;
-            status.error = None;
+        let outcome = copier.back_up(&source, &mut on_progress);
+        if let Some(from_us) = copier.gap_from_us.take() {
+            self.record_gap(from_us);
+        }
+        if !copier.is_copying_base() {
+            *base = None;
         }
 
+        let Some(outcome) = outcome? else { return Ok(()) };
+        self.parts.replication.change(|consensus| consensus.record_backup(index));
+
+        if !copier.has_base() {
+            let files = base.take().unwrap_or(source);
+            self.upload(leader_epoch, next, |on_progress| copier.copy_base(&files, on_progress))?;
+            *base = copier.is_copying_base().then_some(files);
+            if copier.has_base() {
+                self.record_success(target, taken_us);
+            }
+            return Ok(());
+        }
+
+        self.record_success(target, taken_us);
         if outcome.is_caught_up {
             pruning.lock().caught_up_us = outcome.taken_us;
         }
@@ -295,21 +347,58 @@ impl Worker {
             tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
         }
 
-        // The wait for the rate limit ends when the next backup is due, so that it never delays the log.
-        let may_upload = |due: Instant| due < next && wait(&self.stopped, due);
-        if may_upload(self.snapshots_due) {
-            self.snapshots_due = clock::now();
-            copier.copy_snapshots(&source, &mut |bytes| {
-                status.lock().written_bytes += bytes;
-                let cost_us = (bytes * 1_000_000).checked_div(config.snapshot.bytes_per_second);
-                self.snapshots_due += Duration::from_micros(cost_us.unwrap_or(0));
-
-                self.parts.is_leader(leader_epoch) && clock::now() < next && may_upload(self.snapshots_due)
-            })?;
-        }
-
+        self.upload(leader_epoch, next, |on_progress| copier.copy_snapshots(&source, on_progress).map(drop))?;
         self.warned_at = None;
         Ok(())
+    }
+
+    /// Runs `copy` within the rate limit, and interrupts it at `next` so that it never delays the log.
+    fn upload(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        next: Instant,
+        copy: impl FnOnce(ProgressCallback<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let started = clock::now();
+        let may_upload = |due: Instant| due < next && self.pause(started, due);
+        if !may_upload(self.snapshots_due) {
+            return Ok(());
+        }
+
+        let mut due = clock::now();
+        let outcome = copy(&mut |bytes: u64| {
+            self.parts.board.backup.lock().written_bytes += bytes;
+            let cost_us = (bytes * 1_000_000).checked_div(self.parts.config.snapshot.bytes_per_second);
+            due += Duration::from_micros(cost_us.unwrap_or(0));
+
+            self.parts.is_leader(leader_epoch) && clock::now() < next && may_upload(due)
+        });
+
+        self.snapshots_due = due;
+        outcome
+    }
+
+    fn record_success(&self, target: &dyn Target, taken_us: i64) {
+        let mut status = self.parts.board.backup.lock();
+        if status.last_success_us == 0 || status.error.is_some() {
+            tracing::info!("backing up to {}", target.describe());
+        }
+
+        status.last_success_us = taken_us;
+        status.error = None;
+    }
+
+    fn record_gap(&self, from_us: i64) {
+        let text = format!(
+            "the backup has a gap after {}, because this node's log does not continue it; nothing later can \
+             be restored until the current snapshots have been uploaded",
+            PointInTime(from_us)
+        );
+        tracing::error!("{text}");
+
+        let mut status = self.parts.board.backup.lock();
+        status.gaps += 1;
+        status.error = Some(text);
     }
 
     fn record_failure(&mut self, error: &anyhow::Error) {

@@ -99,7 +99,11 @@ impl Node {
 
     fn back_up(&mut self, copier: &mut Copier<'_>) -> Result<Outcome> {
         let view = self.view(copier);
-        Ok(copier.back_up(&view, &mut |_| true)?.expect("the backup is never canceled"))
+        let outcome = copier.back_up(&view, &mut |_| true)?.expect("the backup is never canceled");
+        if !copier.has_base() {
+            copier.copy_base(&view, &mut |_| true)?;
+        }
+        Ok(outcome)
     }
 
     fn copy_snapshots(&mut self, copier: &mut Copier<'_>) -> Result<bool> {
@@ -219,6 +223,7 @@ fn interrupted_first_backup_resumes() {
     let mut first = copier(&store, 1, 0);
     let view = node.view(&first);
     assert_eq!(first.back_up(&view, &mut |_| false).unwrap(), None);
+    first.copy_snapshots(&view, &mut |_| false).unwrap();
     assert!(newest(&store).is_empty());
 
     node.back_up(&mut copier(&store, 1, 0)).unwrap();
@@ -458,4 +463,38 @@ fn rewritten_snapshot_does_not_delay_the_log() {
     assert!(node.copy_snapshots(&mut copier).unwrap());
     node.back_up(&mut copier).unwrap();
     assert_eq!(newest(&store), node.files);
+}
+
+#[test]
+fn gap_is_reported_and_the_log_is_uploaded_along_with_the_new_base() {
+    let store = Store::default();
+    let mut node = Node::default();
+    let mut copier = copier(&store, 1, 3600);
+    node.append(&segment(1), 10);
+    let taken_us = node.back_up(&mut copier).unwrap().taken_us;
+    assert_eq!(copier.gap_from_us, None);
+
+    node.files.clear();
+    node.append(&segment(3), 10);
+    node.append(&snapshot(1), 4 * PIECE_BYTES as usize + 1);
+    let mut frozen = Node { files: node.files.clone(), now_us: node.now_us, ..Node::default() };
+    let base = frozen.view(&copier);
+    copier.back_up(&base, &mut |_| true).unwrap();
+    copier.copy_base(&base, &mut |_| false).unwrap();
+    assert_eq!(copier.gap_from_us.take(), Some(taken_us));
+
+    // The node replaces every file of the base.
+    for number in 4..7 {
+        node.files.retain(|name, _| *name == segment(number - 1));
+        node.append(&segment(number), 10);
+        node.append(&snapshot(number), 10);
+        let view = node.view(&copier);
+        copier.back_up(&view, &mut |_| true).unwrap();
+        assert!(copier.is_copying_base() && newest(&store).keys().eq(&[segment(1)]));
+    }
+
+    copier.copy_base(&base, &mut |_| true).unwrap();
+    node.back_up(&mut copier).unwrap();
+    assert!(newest(&store).into_keys().eq([snapshot(1)].into_iter().chain((3..7).map(segment))));
+    assert_eq!(copier.gap_from_us, None);
 }

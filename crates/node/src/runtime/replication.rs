@@ -15,13 +15,16 @@ use super::{
 use bytes::Bytes;
 use crossbeam::channel::Sender;
 use parking_lot::{Mutex, MutexGuard};
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::sync::{mpsc, watch};
 use tollgate_cluster::{
     consensus::{
         Actions, Consensus, Frame, LeaderEpoch, LogEvent, Now, ReadIndexTicket, ReplicatedLog, SnapshotOffer,
     },
-    log::LogBatch,
+    log::{LogBatch, LogFiles},
     replica::Position,
 };
 use tollgate_config::limits;
@@ -207,6 +210,13 @@ impl Replication {
     /// reply channel.
     pub fn send_to_log(&self, request: log_thread::Request) {
         let _ = self.0.log.send(request);
+    }
+
+    /// Syncs the WAL and returns its files, or `None` if the log thread has stopped or its disk is stalled.
+    pub fn borrow_log(&self, timeout: Duration) -> Option<LogFiles> {
+        let (reply, files) = crossbeam::channel::bounded(1);
+        self.send_to_log(log_thread::Request::Lend(reply));
+        files.recv_timeout(timeout).ok()
     }
 
     pub fn receipts(&self) -> &Receipts {

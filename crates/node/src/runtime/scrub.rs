@@ -21,7 +21,11 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
-use tollgate_cluster::{consensus::Integrity, snapshot};
+use tollgate_cluster::{
+    consensus::Integrity,
+    log::{self, LogFile},
+    snapshot,
+};
 use tollgate_config::Config;
 use tollgate_disk::{DataFile, DiskFile, data_file_name};
 use tollgate_engine::call::PartitionId;
@@ -34,6 +38,9 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 const READ_BYTES: usize = 256 << 10;
+
+/// Time to wait for the log thread before a segment is left to the next pass.
+const BORROW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The integrity of a node's data. Counters are totals since startup.
 #[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
@@ -53,6 +60,8 @@ pub struct ScrubState {
     pub status: ScrubStatus,
     /// The corrupt files that are in use, by partition and ID.
     files: BTreeMap<(PartitionId, u64), DataFile>,
+    /// The newest corrupt segment of the WAL.
+    pub(super) log_segment: Option<u64>,
 }
 
 impl ScrubState {
@@ -107,11 +116,17 @@ struct Scrubber {
 }
 
 impl Scrubber {
-    /// Pauses, and then verifies each current data file and each partition's latest snapshot.
+    /// Pauses, and then verifies the WAL, each current data file and each partition's latest snapshot.
     fn run_pass(&mut self) -> Result<(), Stopped> {
         self.wait(Duration::from_millis(self.config.snapshot.scrub_pause_ms).max(PUBLISH_INTERVAL))?;
         if self.config.snapshot.scrub_bytes_per_second == 0 {
             return Ok(());
+        }
+
+        let stats = self.board.log.lock().stats;
+        for number in (stats.first_segment..).take(stats.segments) {
+            self.verify_segment(number);
+            self.wait(Duration::ZERO)?;
         }
 
         // With a random start, a node that restarts often still reaches every file.
@@ -138,6 +153,24 @@ impl Scrubber {
         }
 
         Ok(())
+    }
+
+    /// Verifies a WAL segment. The snapshot thread truncates the WAL past a corrupt one.
+    fn verify_segment(&mut self, number: u64) {
+        let Some(segment) = self.segment(number) else { return };
+        let reader = PacedReader { scrubber: self, file: segment.file.clone(), offset: 0 };
+        let outcome = segment.verify(&mut BufReader::with_capacity(READ_BYTES, reader.take(segment.bytes)));
+
+        // The segment is not pinned, so its file may have been recycled meanwhile.
+        if outcome.is_err_and(|error| is_corruption(&error)) && self.segment(number).is_some() {
+            let mut state = self.board.scrub.lock();
+            state.log_segment = state.log_segment.max(Some(number));
+        }
+    }
+
+    fn segment(&self, number: u64) -> Option<LogFile> {
+        let files = self.replication.borrow_log(BORROW_TIMEOUT)?;
+        files.segments.into_iter().find(|segment| segment.number == number)
     }
 
     /// Verifies a snapshot file and its manifest. Both can be written again from memory.
@@ -201,6 +234,7 @@ impl Scrubber {
     fn publish(&self) {
         let tier = &self.snapshots.tier;
         let failed = self.board.failed_partitions();
+        let first_segment = self.board.log.lock().stats.first_segment;
 
         let reported = tier.files.take_corrupt();
         if !reported.is_empty() {
@@ -216,6 +250,7 @@ impl Scrubber {
         // A file no longer matters once it has expired or been replaced.
         let mut state = self.board.scrub.lock();
         state.files.retain(|_, file| tier.files.is_leased(file.id));
+        state.log_segment.take_if(|number| *number < first_segment);
 
         let mut problems = Vec::new();
         let mut integrity = Integrity::Intact;
@@ -232,6 +267,13 @@ impl Scrubber {
         }
 
         let text = (!problems.is_empty()).then(|| format!("{}; {}", problems.join(", and "), self.remedy()));
+        let text = text.or_else(|| {
+            let name = log::segment_file_name(state.log_segment?);
+            Some(format!(
+                "log segment {name} is corrupt, and is being replaced by a snapshot; check the disk"
+            ))
+        });
+
         state.status.corrupt_partitions = state.partitions().union(&failed).count() as u64;
         if state.status.corruption == text {
             return;

@@ -6,6 +6,7 @@
 //! segments, frees disk space (`reclaim`), removes deleted rows from disk (`purge`), and replaces corrupt
 //! partitions (`rebuild`).
 
+mod log_retention;
 mod memory;
 mod purge;
 mod rebuild;
@@ -141,6 +142,7 @@ struct Snapshots {
     purge_stage: Option<purge::Stage>,
     memory: memory::MemoryState,
     reclaim: reclaim::ReclaimState,
+    log_retention: log_retention::LogRetention,
     /// The repaired partitions that have no new snapshot yet.
     unsaved_repairs: BTreeSet<PartitionId>,
     /// The earliest time of the next automatic snapshot, if the last one failed.
@@ -172,6 +174,7 @@ impl SnapshotThread {
         source.replication.change(|consensus| {
             files.report(consensus);
             consensus.record_purge(purge);
+            consensus.retain_log_for_backup(source.config.backup.to.is_some());
         });
 
         let stop = Arc::new(StopSignal::default());
@@ -227,6 +230,7 @@ impl Snapshots {
             purge_stage: None,
             memory: memory::MemoryState::default(),
             reclaim: reclaim::ReclaimState::new(),
+            log_retention: log_retention::LogRetention::default(),
             unsaved_repairs: BTreeSet::new(),
             retry_at: None,
         }
@@ -272,6 +276,8 @@ impl Snapshots {
                     self.collect_garbage();
                     self.reclaim_space();
                     self.save_repairs();
+                    self.replace_corrupt_log();
+                    self.retain_log_for_backup();
                     if clock::now() >= next_purge {
                         if let Err(error) = self.purge() {
                             tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");

@@ -94,6 +94,8 @@ pub struct BackupStatus {
     pub pruning_error: Option<String>,
     /// Number of failed attempts since startup.
     pub failures: u64,
+    /// Number of times since startup that the node's log did not continue the backup.
+    pub gaps: u64,
     /// Bytes written to the target since startup.
     pub written_bytes: u64,
 }

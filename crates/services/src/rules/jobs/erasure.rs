@@ -132,6 +132,8 @@ impl Job {
         let service = self.service.clone();
         let failures = || service.board.snapshots.lock().failed;
         let failures_before = failures();
+        let backup_failures = || service.board.backup.lock().failures;
+        let backup_failures_max = backup_failures() + 3;
         let index = service.replication.change(Consensus::request_purge);
         self.begin("replacing the log and the snapshots", None);
 
@@ -146,6 +148,12 @@ impl Job {
                 failures() == failures_before,
                 "the rows were deleted, but remain on disk until a snapshot succeeds; see the server log \
                  for the snapshot error"
+            );
+            ensure!(
+                backup_failures() < backup_failures_max
+                    || !service.replication.read(Consensus::is_backup_awaited),
+                "the rows were deleted, but remain on disk until continuous backup succeeds; see the server \
+                 log for the backup error"
             );
             self.report_progress()?;
         }
