@@ -2,7 +2,7 @@
 
 use crate::{
     budget,
-    code::{Aggregate, Reducer, Resource, Step, Window},
+    code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Resource, Step, Window},
     evaluate::{NoValue, Outcome, Scope},
     moments::FLOATING_ROWS_MAX,
     sample::Sample,
@@ -118,6 +118,13 @@ impl Aggregate {
         budget.is_exceeded()
     }
 
+    /// Returns whether a node is the timestamp of the aggregate's row.
+    pub(crate) fn is_time(&self, code: &Code, node: NodeId) -> bool {
+        let time = ColumnLocation::Fixed { offset: self.time_offset, width: 8 };
+        code.kind(node) == Kind::Time
+            && matches!(*code.node(node), Node::Column { level: 0, location, .. } if location == time)
+    }
+
     /// Returns whether a single row can determine the result.
     pub(crate) fn may_stop_early(&self) -> bool {
         matches!(self.reducer, Reducer::Exists | Reducer::Newest | Reducer::OfNewestRow)
@@ -198,6 +205,10 @@ impl<'a> AggregateState<'a> {
         self.rows += FLOATING_ROWS_MAX + 1;
     }
 
+    pub(crate) fn has_elements(&self) -> bool {
+        self.count > 0
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.failure.is_some()
     }
@@ -231,9 +242,10 @@ impl<'a> AggregateState<'a> {
 
         self.nested_rows += SCANNED_ROWS.get() - scanned_before;
         if self.nested_rows > 0 && self.nested_rows > NESTED_FACTOR * self.scope.code.scan_limit() {
-            // Finish this timestamp, so that the order of its rows does not matter.
+            // Finish this timestamp, so that the order of its rows matters only if there are very many.
+            let may_continue = more && self.nested_rows <= 2 * NESTED_FACTOR * self.scope.code.scan_limit();
             self.range.after_us = time_us - 1;
-            return self.record_failure(NoValue::ScanLimit) && more;
+            return self.record_failure(NoValue::ScanLimit) && may_continue;
         }
 
         more && !self.reached_limit()

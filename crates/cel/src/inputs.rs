@@ -57,8 +57,20 @@ pub trait RuleInputs {
     }
 
     /// Returns a timeline for running totals if the store holds exactly the rows that
-    /// [`RuleInputs::visit_history`] visits. Without one, every window is scanned.
+    /// [`RuleInputs::visit_history`] visits, apart from the [corrections](RuleInputs::corrections). Without
+    /// one, every window is scanned.
     fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
+        None
+    }
+
+    /// Returns the rows to remove from (-1) and add to (1) the timeline to get those that the event sees.
+    fn corrections(&self, _entity: usize, _history: usize) -> Vec<(RowRef<'_>, i64)> {
+        Vec::new()
+    }
+
+    /// Returns a timeline without corrections that orders equal timestamps as [`RuleInputs::visit_history`]
+    /// does.
+    fn ordered_timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
         None
     }
 

@@ -51,7 +51,7 @@ impl RowBudget {
         self.left.is_some()
     }
 
-    pub(crate) fn is_exceeded(&self) -> bool {
+    pub fn is_exceeded(&self) -> bool {
         self.left.is_none()
     }
 }

@@ -164,7 +164,8 @@ impl WindowTotals {
         let read = || timeline?.totals(&self.measure, &edges_us, limit);
         let Ok(totals) = budget::limit(budget::SETUP_STEPS, read) else { budget::exhausted() };
         let (remaining, is_too_long) = match totals {
-            Some(totals) => {
+            Some(mut totals) => {
+                self.correct(scope, inputs, &edges_us, &mut totals);
                 let (irregular, rows) = self.compute(&totals, first, results);
                 (irregular, rows > limit)
             }
@@ -180,6 +181,22 @@ impl WindowTotals {
             WindowTotals::scan_each(&remaining, scope, first, results);
         } else {
             self.scan.observe(scope, inputs, usize::MAX, first, results);
+        }
+    }
+
+    /// Applies the [corrections](RuleInputs::corrections) to the totals at each edge.
+    #[inline]
+    fn correct(&self, scope: &Scope<'_>, inputs: &impl RuleInputs, edges_us: &[i64], totals: &mut [i128]) {
+        let aggregate = &scope.code.aggregates[self.outputs[0].aggregate];
+        for (row, sign) in inputs.corrections(aggregate.entity.into(), aggregate.history.into()) {
+            let mut summands = vec![0; self.measure.width];
+            self.measure.summands.add(row, &mut summands);
+
+            let edges = totals.chunks_mut(self.measure.width).zip(edges_us);
+            let later = edges.filter(|(_, edge_us)| **edge_us >= aggregate.time_of(row));
+            for (total, summand) in later.flat_map(|(totals, _)| totals.iter_mut().zip(&summands)) {
+                *total = total.wrapping_add(summand.wrapping_mul(i128::from(sign)));
+            }
         }
     }
 

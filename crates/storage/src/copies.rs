@@ -350,7 +350,7 @@ fn apply_change(
     if let Some((from, old)) = old
         && let Some((to, new)) = new
         && from == to
-        && stores[to].rows_at_same_time(copy, old).any(|row| row == old)
+        && stores[to].contains_equal(copy, old)
     {
         // An updated row keeps its position among equal timestamps.
         let change = RowChange { old: old.to_buf(), new: Some(new.to_buf()) };

@@ -12,6 +12,7 @@ use crate::{
     id_table::IdTable,
     keying::{Keying, Probe},
 };
+use std::ops::RangeInclusive;
 use tollgate_schema::row::RowRef;
 
 /// Minimum number of rows before a key is considered for a chunk directory.
@@ -43,6 +44,9 @@ impl TimeColumn {
     }
 }
 
+/// The number of rows with one timestamp after which a limited scan stops.
+pub(crate) const TIES_MAX: usize = 1024;
+
 /// The end of a forward scan: `until_us`, extended by `more_times` further distinct timestamps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanEnd {
@@ -50,11 +54,15 @@ pub(crate) struct ScanEnd {
     pub(crate) more_times: usize,
     /// The number of rows after which the scan ends early, once it has finished the current timestamp.
     pub(crate) rows_max: usize,
+    /// The number of rows after which the scan stops within a timestamp, and returns that timestamp.
+    pub(crate) ties_max: usize,
+    /// The timestamp of the last row, and the number of rows that had it.
+    pub(crate) ties: (i64, usize),
 }
 
 impl ScanEnd {
     pub(crate) fn at(until_us: i64) -> ScanEnd {
-        ScanEnd { until_us, more_times: 0, rows_max: usize::MAX }
+        ScanEnd { until_us, more_times: 0, rows_max: usize::MAX, ties_max: usize::MAX, ties: (0, 0) }
     }
 
     /// Returns whether a scan that stopped before a row at `next_us` has reached `until_us`.
@@ -66,16 +74,21 @@ impl ScanEnd {
     #[inline]
     pub(crate) fn admits(&mut self, time_us: i64) -> bool {
         if time_us > self.until_us && self.more_times > 0 {
-            // Extending the end to this timestamp also admits its other rows, so ties are never split.
+            // Extending the end to this timestamp also admits its other rows.
             *self = ScanEnd { until_us: time_us, more_times: self.more_times - 1, ..*self };
         }
         if time_us > self.until_us {
             return false;
         }
 
+        self.ties = (time_us, if self.ties.0 == time_us { self.ties.1 + 1 } else { 1 });
+        if self.ties.1 > self.ties_max && time_us < i64::MAX {
+            return false;
+        }
+
         self.rows_max = self.rows_max.saturating_sub(1);
         if self.rows_max == 0 {
-            *self = ScanEnd::at(time_us);
+            *self = ScanEnd { until_us: time_us, more_times: 0, ..*self };
         }
 
         true
@@ -282,15 +295,28 @@ impl HistoryRows {
         self.time.read(self.chunks.pages.chunk(chunk).rows)
     }
 
-    /// Visits a key's rows after `after_us`, oldest first. Returns the timestamp of the first row beyond
-    /// `end`, or `i64::MAX`.
-    ///
-    /// `hint` is the likely directory index of the first chunk, and is updated for the next scan.
+    /// Returns the chunks that may have rows of a key within `times`, newest first.
+    pub(crate) fn chunks_within(&self, probe: Probe<'_>, times: &RangeInclusive<i64>) -> Vec<ChunkId> {
+        let mut chunks = Vec::new();
+        let mut chunk = self.seek_chunk(self.head(probe), *times.end());
+        while chunk != NO_CHUNK && self.newest_time(chunk) >= *times.start() {
+            if self.oldest_time(chunk) <= *times.end() {
+                chunks.push(chunk);
+            }
+            chunk = self.chunks.pages.chunk(chunk).older;
+        }
+
+        chunks
+    }
+
+    /// Visits a key's rows after `after_us`, oldest first. Returns the first timestamp that `admits` rejects,
+    /// or `i64::MAX`. `hint` is the likely directory index of the first chunk, and is updated for the next
+    /// scan.
     pub(crate) fn scan<'a>(
         &'a self,
         probe: Probe<'_>,
         after_us: i64,
-        mut end: ScanEnd,
+        mut admits: impl FnMut(i64) -> bool,
         hint: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
@@ -330,7 +356,7 @@ impl HistoryRows {
                 partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) <= after_us);
             for stored in rows[first * width..].chunks_exact(width) {
                 let time_us = self.time.read(stored);
-                if !end.admits(time_us) {
+                if !admits(time_us) {
                     return time_us;
                 }
                 visit(time_us, pages.row(stored));

@@ -5,11 +5,16 @@
 //! or at midnight, checkpoints limit the number of rows to scan.
 //!
 //! Every read has a budget of rows. One that exhausts it leaves valid points behind, from which the next
-//! read continues.
+//! read continues. The rows of a timestamp with very many of them are summed only once, as a [`Tie`].
 
-use crate::{history::ScanEnd, local_timeline::LocalTimeline, totals::Measure};
+use crate::{
+    history::{ScanEnd, TIES_MAX},
+    local_timeline::LocalTimeline,
+    tier::SpanSnapshot,
+    totals::Measure,
+};
 use smallvec::{SmallVec, smallvec};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use tollgate_schema::row::RowRef;
 
 /// Maximum number of distinct timestamps that a cursor reads ahead of its edge. Lookups are bound by memory
@@ -66,6 +71,17 @@ fn count_by_time(steps: &mut Vec<Point>, measure: &Measure, time_us: i64, row: R
     steps.last_mut().expect("a step exists for this timestamp").count(measure, row);
 }
 
+/// The totals of a timestamp that has more rows than a scan reads at once.
+#[derive(Debug)]
+struct Tie {
+    sum: Point,
+    /// The rows that `sum` still lacks.
+    unread: Option<Box<SpanSnapshot>>,
+}
+
+/// The ties of a key by timestamp.
+type Ties = BTreeMap<i64, Tie>;
+
 /// A point that tracks one window edge.
 #[derive(Clone, Debug)]
 struct Cursor {
@@ -105,36 +121,101 @@ impl Cursor {
         }
     }
 
-    /// Advances to `end.until_us` and reads `end.more_times` timestamps ahead. Calls `on_point` for each
-    /// point passed.
+    /// Advances to `until_us` and reads `more_times` timestamps ahead. Calls `on_point` for each point
+    /// passed. Returns `false` if that takes more than `rows_left` rows.
     fn advance(
+        &mut self,
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        (until_us, more_times): (i64, usize),
+        ties: &mut Ties,
+        rows_left: &mut usize,
+        mut on_point: impl FnMut(&Point),
+    ) -> bool {
+        // Inserts at the cursor's own timestamp may have made a checkpoint due.
+        on_point(&self.point);
+        self.take_steps(until_us, 0, &mut on_point);
+
+        while self.horizon_us <= until_us && self.point.time_us < until_us {
+            if *rows_left == 0 {
+                return false;
+            }
+
+            let end = match ties.range_mut(self.point.time_us + 1..=until_us).next() {
+                Some((&time_us, Tie { sum, unread })) if time_us <= self.horizon_us => {
+                    if unread
+                        .as_mut()
+                        .is_some_and(|rows| !rows.read(rows_left, |row| sum.count(measure, row)))
+                    {
+                        return false;
+                    }
+
+                    *unread = None;
+                    self.point.add(sum, 1);
+                    self.point.time_us = time_us;
+                    self.horizon_us = time_us + 1;
+                    on_point(&self.point);
+                    continue;
+                }
+                Some((&time_us, _)) => local.limited_end(time_us - 1, *rows_left),
+                None => ScanEnd { more_times, ..local.limited_end(until_us, *rows_left) },
+            };
+
+            let rows_before = self.point.rows;
+            let tie = self.scan(local, measure, end, &mut on_point);
+            *rows_left = rows_left.saturating_sub((self.point.rows - rows_before) as usize);
+
+            if let Some(tie) = tie {
+                *rows_left = rows_left.saturating_sub(TIES_MAX);
+                ties.insert(tie.sum.time_us, tie);
+            } else if end.until_us == until_us {
+                return end.is_reached(self.horizon_us);
+            }
+        }
+
+        true
+    }
+
+    /// Advances by a single scan. If it finds a new tie, stops before it and returns it.
+    fn scan(
         &mut self,
         local: LocalTimeline<'_, '_>,
         measure: &Measure,
         end: ScanEnd,
         mut on_point: impl FnMut(&Point),
-    ) {
-        self.take_steps(end.until_us, 0, &mut on_point);
-        let Cursor { point, ahead, .. } = self;
-        if end.until_us >= self.horizon_us {
-            self.horizon_us = local.scan(point.time_us, end, &mut self.hint, |time_us, row| {
-                if time_us > end.until_us {
-                    count_by_time(ahead, measure, time_us, row);
-                    return;
-                }
+    ) -> Option<Tie> {
+        let Cursor { point, ahead, hint, .. } = self;
+        let next_us = local.scan(point.time_us, end, hint, |time_us, row| {
+            if time_us > end.until_us {
+                count_by_time(ahead, measure, time_us, row);
+                return;
+            }
 
-                // Report a point only once it includes all rows with its timestamp.
-                if time_us > point.time_us {
-                    on_point(point);
-                    point.time_us = time_us;
-                }
-                point.count(measure, row);
-            });
+            // Report a point only once it includes all rows with its timestamp.
+            if time_us > point.time_us {
+                on_point(point);
+                point.time_us = time_us;
+            }
+            point.count(measure, row);
+        });
+        self.horizon_us = next_us;
 
+        // The last step may be incomplete. The steps were added nearest first, but are consumed from the end.
+        ahead.pop_if(|step| step.time_us == next_us);
+        ahead.reverse();
+
+        if point.time_us < next_us || next_us == i64::MAX {
             on_point(point);
-            // The scan added the steps nearest first, but they are consumed from the end.
-            ahead.reverse();
+            return None;
         }
+
+        // Move the rows that the point has of this timestamp to the tie.
+        let mut sum = Point::zero(measure, next_us);
+        local.scan(next_us - 1, local.limited_end(next_us, TIES_MAX), hint, |_, row| sum.count(measure, row));
+        point.add(&sum, -1);
+        point.time_us = next_us - 1;
+
+        Some(Tie { sum, unread: Some(Box::new(SpanSnapshot::new(local, next_us..=next_us, TIES_MAX))) })
     }
 
     /// Moves back to an earlier edge. A short move preserves the read-ahead steps, because events often
@@ -192,6 +273,9 @@ pub(crate) struct KeyTotals {
     /// Checkpoints in ascending time order. There is at least one, and no cursor precedes the first.
     checkpoints: VecDeque<Point>,
     cursors: Box<[Cursor]>,
+    ties: Ties,
+    /// The latest last edge of a complete read.
+    pub(crate) served_us: i64,
     /// A lower bound on the number of rows after the first checkpoint.
     rows: i64,
     /// The size last recorded in the owner's memory accounting.
@@ -237,8 +321,15 @@ impl KeyTotals {
     ) -> KeyTotals {
         let first = Point::zero(measure, edges_us.iter().copied().min().unwrap_or(0));
         let cursors = vec![Cursor::at(&first); edges_us.len()].into();
-        let mut totals =
-            KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0, expiry: 0 };
+        let mut totals = KeyTotals {
+            checkpoints: [first].into(),
+            cursors,
+            ties: Ties::new(),
+            served_us: i64::MIN,
+            rows: 0,
+            counted_bytes: 0,
+            expiry: 0,
+        };
 
         let mut order: Vec<usize> = (0..edges_us.len()).collect();
         order.sort_unstable_by_key(|edge| edges_us[*edge]);
@@ -278,7 +369,13 @@ impl KeyTotals {
             }
         }
 
+        self.served_us = self.served_us.max(edges_us.last().copied().unwrap_or(i64::MIN));
         true
+    }
+
+    /// Releases the snapshots of the ties that no read is waiting for.
+    pub(crate) fn discard_unread_ties(&mut self) {
+        self.ties.retain(|_, tie| tie.unread.is_none());
     }
 
     /// Moves the cursor for `edge` toward `edge_us`, adding checkpoints along the way. Returns whether it
@@ -299,13 +396,10 @@ impl KeyTotals {
         if edge_us < first_us && !self.extend_back(local, measure, edge_us, rows_left) {
             // A scan is useful only if it reaches the first checkpoint, so start closer to that.
             let closer_us = local.time_before(edge_us + 1..=first_us, BACKWARD_ROWS);
-            let mut unlimited = usize::MAX;
-            self.extend_back(
-                local,
-                measure,
-                closer_us.map_or(edge_us, |time_us| time_us - 1),
-                &mut unlimited,
-            );
+            let closer_us = closer_us.map_or(edge_us, |time_us| time_us - 1);
+            let mut step_rows =
+                if local.is_scattered() { usize::MAX } else { 2 * (BACKWARD_ROWS + TIES_MAX) };
+            self.extend_back(local, measure, closer_us, &mut step_rows);
             return false;
         }
 
@@ -331,20 +425,18 @@ impl KeyTotals {
         }
 
         let mut due_rows = floor.rows + spacing;
-        let rows_before = cursor.point.rows;
-        let end = ScanEnd { until_us: edge_us, more_times, rows_max: *rows_left };
-        cursor.advance(local, measure, end, |point| {
-            if point.rows >= due_rows {
-                checkpoints.insert(position, point.clone());
-                position += 1;
-                due_rows = point.rows + spacing;
-            }
-        });
+        let has_arrived =
+            cursor.advance(local, measure, (edge_us, more_times), &mut self.ties, rows_left, |point| {
+                if point.rows >= due_rows {
+                    checkpoints.insert(position, point.clone());
+                    position += 1;
+                    due_rows = point.rows + spacing;
+                }
+            });
 
         cursor.checkpoints = position;
         self.rows = self.rows.max(cursor.point.rows - checkpoints[0].rows);
-        *rows_left = rows_left.saturating_sub((cursor.point.rows - rows_before) as usize);
-        end.is_reached(cursor.horizon_us)
+        has_arrived
     }
 
     /// Adds checkpoints from the earlier timestamp `time_us` on. Returns `false`, and adds none, if that
@@ -356,17 +448,16 @@ impl KeyTotals {
         time_us: i64,
         rows_left: &mut usize,
     ) -> bool {
-        let end = ScanEnd { rows_max: *rows_left, ..ScanEnd::at(self.checkpoints[0].time_us) };
+        let until_us = self.checkpoints[0].time_us;
         let mut points = vec![Point::zero(measure, time_us)];
         let mut cursor = Cursor::at(&points[0]);
-        cursor.advance(local, measure, end, |point| {
+        let has_arrived = cursor.advance(local, measure, (until_us, 0), &mut self.ties, rows_left, |point| {
             if point.rows >= points[points.len() - 1].rows + spacing(measure) {
                 points.push(point.clone());
             }
         });
 
-        *rows_left = rows_left.saturating_sub(cursor.point.rows as usize);
-        if !end.is_reached(cursor.horizon_us) {
+        if !has_arrived {
             return false;
         }
 
@@ -387,6 +478,10 @@ impl KeyTotals {
     /// Discards the points before `time_us`, because rows up to that time have disappeared. The differences
     /// between the other points do not include such rows.
     pub(crate) fn discard_before(&mut self, measure: &Measure, time_us: i64) {
+        while let Some(tie) = self.ties.first_entry().filter(|tie| *tie.key() <= time_us) {
+            tie.remove();
+        }
+
         let stale = self.checkpoints.partition_point(|point| point.time_us < time_us);
         if stale == 0 {
             return;
@@ -414,6 +509,15 @@ impl KeyTotals {
 
     /// Updates the totals for a row. `sign` is 1 for an insert and -1 for a delete.
     pub(crate) fn change(&mut self, measure: &Measure, time_us: i64, row: RowRef<'_>, sign: i64) {
+        if let Some(tie) = self.ties.get_mut(&time_us) {
+            let mut summands = Point::zero(measure, time_us);
+            summands.count(measure, row);
+            tie.sum.add(&summands, sign);
+            if tie.sum.rows == 0 && tie.unread.is_none() {
+                self.ties.remove(&time_us);
+            }
+        }
+
         // Such a row shifts all points equally, which leaves their differences unchanged.
         if time_us <= self.checkpoints[0].time_us {
             return;
@@ -468,7 +572,8 @@ impl KeyTotals {
     }
 
     pub(crate) fn rows(&self) -> usize {
-        self.rows as usize
+        // An expiry can leave the oldest tie before the first checkpoint.
+        self.rows.max(self.ties.first_key_value().map_or(0, |(_, tie)| tie.sum.rows)) as usize
     }
 
     /// Returns the minimum memory usage, with a single checkpoint and no read-ahead.
@@ -479,8 +584,8 @@ impl KeyTotals {
     }
 
     pub(crate) fn bytes(&self, measure: &Measure) -> usize {
-        let mut slots = self.checkpoints.capacity() - 1;
-        let mut points = self.checkpoints.len() - 1;
+        let mut slots = self.checkpoints.capacity() - 1 + 2 * self.ties.len();
+        let mut points = self.checkpoints.len() - 1 + self.ties.len();
         for Cursor { ahead, .. } in &self.cursors {
             slots += ahead.capacity();
             points += ahead.len();

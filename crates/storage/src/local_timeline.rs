@@ -2,7 +2,7 @@
 
 use crate::{
     cpu_cache::BATCH_KEYS,
-    history::{ScanEnd, TimeColumn},
+    history::{ScanEnd, TIES_MAX, TimeColumn},
     index::Index,
     key::{self, KeyColumn},
     table::{Body, Table},
@@ -60,6 +60,13 @@ impl<'a> LocalTimeline<'a, '_> {
         self.index.is_some()
     }
 
+    /// Returns the end of a scan of about `rows_max` rows. If it stops within a timestamp, continue with a
+    /// [`SpanSnapshot`](crate::tier::SpanSnapshot).
+    pub(crate) fn limited_end(&self, until_us: i64, rows_max: usize) -> ScanEnd {
+        let ties_max = if self.is_scattered() { usize::MAX } else { TIES_MAX };
+        ScanEnd { rows_max, ties_max, ..ScanEnd::at(until_us) }
+    }
+
     pub(crate) fn table_rows(&self) -> usize {
         self.table.body.stored_rows()
     }
@@ -80,7 +87,8 @@ impl<'a> LocalTimeline<'a, '_> {
 
         let Some(index) = self.index else {
             let history = self.table.history();
-            return history.scan(history.keying.probe_encoded(self.key), after_us, end, hint, visit);
+            let probe = history.keying.probe_encoded(self.key);
+            return history.scan(probe, after_us, |time_us| end.admits(time_us), hint, visit);
         };
 
         let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };

@@ -5,12 +5,13 @@
 //! totals, summaries cannot be added up, so all partitions of a timeline share one.
 //!
 //! The cache is neither logged nor stored in snapshots. The summary of a very large window is built in steps,
-//! and reads return nothing until it is complete.
+//! and reads return nothing until it is complete. Events that are too late to slide such a window get a second
+//! one, so that they cannot take it away from current events.
 
 use crate::{
     Timeline, key,
     local_timeline::LocalTimeline,
-    summary_window::{IDLE_WRITES, NoSummary, ROWS_MIN, Reservation, Span, Summary, Window, count_rows},
+    summary_window::{IDLE_WRITES, NoSummary, ROWS_MIN, Reservation, Span, Summary, Window, is_short},
     table::Table,
     tier::DiskRows,
     totals::{EXPIRY_ROWS_MAX, TimelineColumns},
@@ -32,8 +33,13 @@ const WINDOW_BYTES: usize = 384;
 
 type SharedWindow = Arc<Mutex<Window>>;
 
-/// The signature of a summary and the number of partitions that it covers.
-type WindowId = (u128, usize);
+/// The identity of a window among those of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct WindowId {
+    signature: u128,
+    partitions: usize,
+    is_for_late_events: bool,
+}
 
 /// The windows of each key, each with the position of this partition among those that share it. This is a
 /// tree because clients control the keys.
@@ -104,12 +110,23 @@ impl Windows {
         &mut self.timelines[position].1
     }
 
+    /// Queues a window for [`Table::build_summary`]. Those of current events come first.
+    fn continue_later(&mut self, columns: TimelineColumns, key: &[u8], id: WindowId) {
+        let entry = (columns, Box::<[u8]>::from(key), id);
+        if !self.unfinished.contains(&entry) {
+            let position = self
+                .unfinished
+                .partition_point(|(_, _, other)| id.is_for_late_events || !other.is_for_late_events);
+            self.unfinished.insert(position, entry);
+        }
+    }
+
     fn evict_idle(&mut self) {
         let writes = std::mem::take(&mut self.writes_since_sweep);
         for (_, keys) in &mut self.timelines {
             keys.retain(|_, key_windows| {
                 // Every partition ages a shared window, so each contributes only its share.
-                key_windows.retain(|(_, partitions), (window, _)| lock(window).age(writes / partitions));
+                key_windows.retain(|id, (window, _)| lock(window).age(writes / id.partitions));
                 !key_windows.is_empty()
             });
         }
@@ -141,15 +158,42 @@ impl Table {
     pub(crate) fn expire_summaries(&self, disk: &DiskRows, cutoff: i64) {
         let Some(mut windows) = self.totals.summaries.0.get().map(lock) else { return };
         let mut rows_left = EXPIRY_ROWS_MAX;
+        let mut behind = Vec::new();
 
         for (columns, keys) in &mut windows.timelines {
             keys.retain(|key, key_windows| {
                 let Some(local) = self.timeline(*columns, key) else { return false };
-                key_windows.retain(|_, (window, part)| {
-                    lock(window).expire(local, *part, disk, cutoff, &mut rows_left)
+                key_windows.retain(|id, (window, part)| {
+                    let mut window = lock(window);
+                    let stays = window.expire(local, *part, disk, cutoff, &mut rows_left);
+                    if window.is_behind(*part) {
+                        behind.push((*columns, key.clone(), *id));
+                    }
+                    stays
                 });
                 !key_windows.is_empty()
             });
+        }
+
+        for (columns, key, id) in behind {
+            windows.continue_later(columns, &key, id);
+        }
+    }
+}
+
+/// Frees the summaries that a deployment has probably replaced: those of all keys for which the window of
+/// `key` has not been read since the time `created`.
+fn clear_superseded(keys: &Keys, key: &[u8], created: usize) {
+    for (id, (window, _)) in keys.get(key).into_iter().flatten() {
+        let is_superseded = {
+            let window = lock(window);
+            !id.is_for_late_events && window.until_us().is_some() && window.last_read < created
+        };
+
+        if is_superseded {
+            for (window, _) in keys.values().filter_map(|key_windows| key_windows.get(id)) {
+                lock(window).clear();
+            }
         }
     }
 }
@@ -169,7 +213,7 @@ impl Timeline<'_> {
         let Some(key) = self.encoded_key() else { return false };
 
         let has_any = |keys: &mut Keys| {
-            let mut ids = signatures.iter().map(|signature| (*signature, self.stores.len()));
+            let mut ids = signatures.iter().map(|signature| self.window_id(*signature));
             keys.get(&key[..]).is_some_and(|key_windows| ids.any(|id| key_windows.contains_key(&id)))
         };
         self.locals(&key).next().is_some_and(|local| with_keys(local, has_any))
@@ -186,38 +230,74 @@ impl Timeline<'_> {
         signature: u128,
         (after_us, until_us): (i64, i64),
         rows_max: usize,
-        create: impl FnOnce() -> S,
+        create: impl Fn() -> S,
         read: impl FnOnce(&mut S, usize) -> T,
     ) -> Result<T, NoSummary> {
         let Some(key) = self.encoded_key() else { return Ok(read(&mut create(), 0)) };
-        let id = (signature, self.stores.len());
         let span = (after_us.min(until_us), until_us);
-        let shared =
-            self.find_window(&key, id).or_else(|| self.add_window(&key, id, span, rows_max == usize::MAX));
-        let shared = shared.ok_or(NoSummary::TooLarge)?;
+        let main_id = self.window_id(signature);
+        let late_id = WindowId { is_for_late_events: true, ..main_id };
 
-        let result = lock(&shared)
-            .slide(self, &key, span, rows_max, create)
-            .map(|(summary, rows)| (read(summary, rows), rows));
-        match result {
-            Ok((_, rows)) if rows < ROWS_MIN => {
-                for local in self.locals(&key) {
-                    with_keys(local, |keys| keys.get_mut(&key[..])?.remove(&id));
-                }
-            }
-            Err(NoSummary::Unfinished) => {
-                for local in self.locals(&key) {
-                    let entry = (local.columns(), Box::<[u8]>::from(local.key), id);
-                    let mut windows = local.table.windows();
-                    if !windows.unfinished.contains(&entry) {
-                        windows.unfinished.push_back(entry);
-                    }
-                }
-            }
-            _ => {}
+        let mut id = main_id;
+        let mut found = self.find_window(&key, main_id);
+        if let Some(main_us) = found.as_ref().and_then(|main| lock(main).until_us())
+            && until_us < main_us
+            && let Some(late) = self.find_window(&key, late_id)
+            && lock(&late)
+                .until_us()
+                .is_some_and(|late_us| late_us.abs_diff(until_us) < main_us.abs_diff(until_us))
+        {
+            id = late_id;
+            found = Some(late);
         }
 
-        result.map(|(value, _)| value)
+        loop {
+            let is_new = found.is_none();
+            let shared = found.or_else(|| self.add_window(&key, id, span, rows_max == usize::MAX));
+            let shared = shared.ok_or(NoSummary::TooLarge)?;
+            let mut window = lock(&shared);
+            let created = window.created;
+
+            let reason = match window.slide(self, &key, span, rows_max, &create) {
+                Ok((summary, rows)) => {
+                    let value = read(summary, rows);
+                    drop(window);
+                    if rows < ROWS_MIN {
+                        self.remove_window(&key, id);
+                    }
+                    return Ok(value);
+                }
+                Err(reason) => reason,
+            };
+            drop(window);
+
+            for local in self.locals(&key) {
+                match reason {
+                    NoSummary::Unfinished => local.table.windows().continue_later(local.columns(), &key, id),
+                    // By the second read, the active rules have read all of their windows.
+                    NoSummary::TooLarge if !is_new && id == main_id => {
+                        with_keys(local, |keys| clear_superseded(keys, &key, created));
+                    }
+                    _ => {}
+                }
+            }
+            if reason != NoSummary::Late {
+                return Err(reason);
+            }
+
+            id = late_id;
+            found = self.find_window(&key, late_id);
+        }
+    }
+
+    fn window_id(&self, signature: u128) -> WindowId {
+        WindowId { signature, partitions: self.stores.len(), is_for_late_events: false }
+    }
+
+    fn remove_window(&self, key: &[u8], id: WindowId) {
+        for local in self.locals(key) {
+            with_keys(local, |keys| keys.get_mut(key)?.remove(&id));
+        }
     }
 
     /// Returns the window if every partition has it. Otherwise, it may have missed writes.
@@ -231,20 +311,18 @@ impl Timeline<'_> {
     /// Adds an empty window to every partition, if the capacity allows it.
     fn add_window(&self, key: &[u8], id: WindowId, span: Span, is_offline: bool) -> Option<SharedWindow> {
         // Release any stale window that only some of the partitions still have.
-        for local in self.locals(key) {
-            with_keys(local, |keys| keys.get_mut(key)?.remove(&id));
-        }
+        self.remove_window(key, id);
 
+        let is_offline = is_offline || id.is_for_late_events;
         let bytes = self.stores.len() * (WINDOW_BYTES + key.len());
         let memory = Reservation::new(&self.locals(key).next()?.table.windows().bytes, bytes, is_offline)?;
 
         // The upper half of the capacity is for large windows, whose scans cost the most.
-        let rows = self.locals(key).map(|local| count_rows(local, span, LARGE_ROWS));
-        if memory.is_scarce() && rows.sum::<usize>() <= LARGE_ROWS {
+        if memory.is_scarce() && is_short(self, key, span, LARGE_ROWS) {
             return None;
         }
 
-        let window = Arc::new(Mutex::new(Window::new(memory)));
+        let window = Arc::new(Mutex::new(Window::new(memory, id.is_for_late_events)));
         for (part, local) in self.locals(key).enumerate() {
             with_keys(local, |keys| keys.entry(key.into()).or_default().insert(id, (window.clone(), part)));
         }

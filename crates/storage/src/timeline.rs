@@ -51,6 +51,16 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// Works like [`Timeline::visit`] for a single timestamp, but in the opposite order.
+    pub fn visit_ties(&self, time_us: i64, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+        let Some(key) = self.encoded_key() else { return };
+        for local in self.locals(&key) {
+            if !local.visit_ties(time_us, &mut visit) {
+                return;
+            }
+        }
+    }
+
     /// Returns whether any partition has cached totals for this key, which makes [`Timeline::totals`] cheap.
     #[inline]
     pub fn has_totals(&self, measure: &Measure) -> bool {

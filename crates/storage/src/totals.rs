@@ -50,6 +50,9 @@ const RETRACTING_KEY_ROWS: usize = 1024;
 /// cannot finish either, and a hot key is read often.
 pub(crate) const RESUME_DIVISOR: usize = 64;
 
+/// The number of incomplete reads of one key that are continued in the background.
+const UNFINISHED_READS_MAX: usize = 8;
+
 /// A pure function that computes a row's contribution to a set of totals.
 pub trait Summands: Debug + Send + Sync {
     /// Adds the row's contribution to each total, with wrapping arithmetic.
@@ -113,8 +116,9 @@ struct MeasureTotals {
     changes_since_eviction: usize,
     /// Whether the table had disk rows when a key was last added.
     is_tiered: bool,
-    /// The keys whose last read exhausted its budget, with the edges of that read.
-    unfinished: BTreeMap<Box<[u8]>, Vec<i64>>,
+    /// The edges of each key's reads that exhausted their budget, in time order. Only
+    /// [`Store::build_windows`] removes them, so late and current events cannot cancel each other's builds.
+    unfinished: BTreeMap<Box<[u8]>, Vec<Vec<i64>>>,
     expiries: Expiries,
 }
 
@@ -143,11 +147,14 @@ impl Expiries {
 }
 
 impl Store {
-    /// Reads about `rows_max` rows for running totals or a summary that a read has left unfinished. Returns
-    /// `false` if there was nothing to do. Call this between transactions.
+    /// Reads about `rows_max` rows per table for running totals or a summary that a read has left unfinished.
+    /// Returns `false` if there was nothing to do. Call this between transactions.
     pub fn build_windows(&mut self, rows_max: usize) -> bool {
-        let mut tables = self.tables.iter().filter(|table| table.totals.is_used());
-        let has_worked = tables.any(|table| table.build_totals(rows_max) || table.build_summary(rows_max));
+        let mut has_worked = false;
+        for table in self.tables.iter().filter(|table| table.totals.is_used()) {
+            has_worked |= table.build_totals(rows_max) || table.build_summary(rows_max);
+        }
+
         self.release_pins();
         has_worked
     }
@@ -166,17 +173,8 @@ impl Table {
     }
 
     /// Continues the unfinished totals of one key, and returns whether there were any.
-    fn build_totals(&self, mut rows_left: usize) -> bool {
-        self.totals.has_measures()
-            && self.totals.lock().iter_mut().any(|cached| {
-                let Some((key, edges_us)) = cached.unfinished.pop_first() else { return false };
-                if let Some(local) = self.timeline(cached.columns, &key) {
-                    let mut sums = vec![0; cached.measure.edges * cached.measure.width];
-                    cached.read(local, &edges_us, &mut rows_left, &mut sums);
-                }
-
-                true
-            })
+    fn build_totals(&self, rows_max: usize) -> bool {
+        self.totals.has_measures() && self.totals.lock().iter_mut().any(|cached| cached.build(self, rows_max))
     }
 }
 
@@ -232,7 +230,7 @@ impl TableTotals {
         let mut measures = self.lock();
         if let Some(cached) = find(&mut measures, local, measure) {
             let mut step_rows = rows_left.div_ceil(RESUME_DIVISOR);
-            let is_resumed = cached.unfinished.remove(local.key).is_some();
+            let is_resumed = cached.is_building(local.key, edges_us);
             let budget = if is_resumed { &mut step_rows } else { &mut *rows_left };
             if let Some(is_complete) = cached.read(local, edges_us, budget, sums) {
                 return is_complete;
@@ -267,7 +265,7 @@ impl TableTotals {
         if is_temporary {
             cached.temporary_keys.insert(local.key.into());
         } else if !is_complete {
-            cached.unfinished.insert(local.key.into(), edges_us.to_vec());
+            cached.continue_later(local.key, edges_us);
         }
 
         is_complete
@@ -434,6 +432,44 @@ impl MeasureTotals {
         self.expiries.push(until_us);
     }
 
+    /// Queues an incomplete read. The earliest and the latest ones cover the rows of those in between.
+    fn continue_later(&mut self, key: &[u8], edges_us: &[i64]) {
+        let reads = self.unfinished.entry(key.into()).or_default();
+        if let Err(position) = reads.binary_search_by(|other| other.as_slice().cmp(edges_us)) {
+            reads.insert(position, edges_us.to_vec());
+        }
+        if reads.len() > UNFINISHED_READS_MAX {
+            reads.remove(UNFINISHED_READS_MAX / 2);
+        }
+    }
+
+    /// Returns whether a read probably depends on a build. One for a late event does not affect later events.
+    fn is_building(&self, key: &[u8], edges_us: &[i64]) -> bool {
+        self.unfinished.get(key).and_then(|reads| reads.last()?.last()).is_some_and(|latest_us| {
+            edges_us.last() <= Some(latest_us)
+                || self.keys.get(key).is_some_and(|totals| totals.served_us < *latest_us)
+        })
+    }
+
+    /// Continues the latest incomplete read of one key, and returns whether there was such a key.
+    fn build(&mut self, table: &Table, mut rows_left: usize) -> bool {
+        let Some(mut reads) = self.unfinished.first_entry() else { return false };
+        let key = reads.key().clone();
+
+        if let Some((edges_us, local)) = reads.get_mut().pop().zip(table.timeline(self.columns, &key)) {
+            let mut sums = vec![0; self.measure.edges * self.measure.width];
+            self.read(local, &edges_us, &mut rows_left, &mut sums);
+        } else {
+            reads.remove();
+            if let Some(totals) = self.keys.get_mut(&key) {
+                totals.discard_unread_ties();
+            }
+            self.account(&key);
+        }
+
+        true
+    }
+
     /// Reads the totals of a key, if it is cached, and returns whether `rows_left` sufficed.
     fn read(
         &mut self,
@@ -447,7 +483,7 @@ impl MeasureTotals {
 
         let is_complete = totals.read(local, &self.measure, edges_us, rows_left, sums);
         if !is_complete {
-            self.unfinished.insert(local.key.into(), edges_us.to_vec());
+            self.continue_later(local.key, edges_us);
         }
 
         self.account(local.key);

@@ -193,6 +193,12 @@ impl Store {
         self.table(history).history().rows_at_same_time(row).chain(disk.into_iter().flatten())
     }
 
+    /// Returns whether a history table has a row equal to `row`. Pins nothing.
+    pub(crate) fn contains_equal(&self, history: TableId, row: RowRef<'_>) -> bool {
+        self.table(history).history().rows_at_same_time(row).any(|other| other == row)
+            || self.disk(history).is_some_and(|disk| disk.locate_equal(row).is_some())
+    }
+
     pub(crate) fn delete_from_history(
         &mut self,
         table: TableId,

@@ -3,7 +3,7 @@
 use crate::{
     aggregate::Range,
     budget,
-    code::{Aggregate, Code, ColumnLocation, Node, NodeId, Step, reachable},
+    code::{Aggregate, Code, Node, NodeId, Step, reachable},
     evaluate::{NoValue, Outcome, Scope},
     inputs::NoInputs,
     precondition::may_overflow,
@@ -186,11 +186,7 @@ impl Comparison {
 
     /// Returns the equivalent bound on the row's timestamp, if there is one.
     fn as_time(&self, code: &Code, aggregate: &Aggregate) -> Option<Conjunct> {
-        let time = ColumnLocation::Fixed { offset: aggregate.time_offset, width: 8 };
-        let is_time = |node| {
-            code.kind(node) == Kind::Time
-                && matches!(*code.node(node), Node::Column { level: 0, location, .. } if location == time)
-        };
+        let is_time = |node| aggregate.is_time(code, node);
 
         match *code.node(self.value) {
             _ if self.bypass.is_some() || matches!(self.operator, Operator::Equal | Operator::NotEqual) => {

@@ -90,9 +90,8 @@ impl HotQueries {
         let timeline = self.scan.timeline(inputs);
         let rows_max = self.shared_rows_max(timeline);
         if rows_max.and_then(|rows| self.scan.observe(scope, inputs, rows, first, results)).is_none() {
-            let window_limit = inputs.window_limit().max(self.scan_limit);
             for (id, query) in &self.queries {
-                results[id - first] = query.evaluate(scope, timeline, window_limit).into();
+                results[id - first] = query.evaluate(scope, inputs, timeline).into();
             }
         }
     }
@@ -177,9 +176,10 @@ impl Query {
     fn evaluate<'a>(
         self: &Arc<Self>,
         scope: &Scope<'a>,
+        inputs: &'a impl RuleInputs,
         timeline: Option<Timeline<'_>>,
-        window_limit: usize,
     ) -> Outcome<Scalar<'a>> {
+        let window_limit = inputs.window_limit().max(scope.code.scan_limit());
         let aggregate = &scope.code.aggregates[self.index];
         let mut state = AggregateState::new(aggregate, scope)?;
         let narrowed = self.narrow(scope, state.range());
@@ -187,6 +187,9 @@ impl Query {
         let is_rounded = aggregate.is_rounded(scope.code);
         let mut is_unsatisfiable = false;
         let mut is_unavailable = false;
+
+        let mut corrections = inputs.corrections(aggregate.entity.into(), aggregate.history.into());
+        corrections.retain(|(row, _)| range.times().contains(&aggregate.time_of(*row)));
 
         if let Some(layout) = &self.layout
             && let Some(timeline) = timeline
@@ -205,7 +208,7 @@ impl Query {
             }
 
             let selection = Selection::new(&self.conditions, scope);
-            let read = |values: &mut Values, rows| match &selection {
+            let mut reduce = |values: &mut Values, rows: usize| match &selection {
                 _ if values.irregular_rows > 0 || is_rounded && rows <= FLOATING_ROWS_MAX => None,
                 Selection::Ranges(ranges) => Some(values.reduce(self, ranges)),
                 other => {
@@ -213,16 +216,20 @@ impl Query {
                     None
                 }
             };
+            let read = |values: &mut Values, rows: usize| {
+                let added_rows: i64 = corrections.iter().map(|(_, sign)| sign).sum();
+                values.corrected(&corrections, |values| {
+                    reduce(values, rows.strict_add_signed(added_rows as isize))
+                })
+            };
 
             match summarize(timeline, self.values_id, range, window_limit, || Values::new(self.clone()), read)
             {
-                // Only the store knows the order of rows with equal timestamps.
-                Ok(Some(Ok(Scalar::Time(until_us)))) if matches!(layout.payload, Payload::Time { .. }) => {
-                    aggregate.visit(scope, Range { after_us: until_us - 1, until_us }, |row| state.add(row));
-                    return state.finish();
+                Ok(Some(Ok(Scalar::Time(time_us)))) if matches!(layout.payload, Payload::Time { .. }) => {
+                    return self.select_at(scope, inputs, state, time_us, window_limit);
                 }
                 Ok(Some(result)) => return result,
-                Ok(None) | Err(NoSummary::Distant) => {}
+                Ok(None) | Err(NoSummary::Distant | NoSummary::Late) => {}
                 Err(NoSummary::Unfinished | NoSummary::TooLarge) => {
                     is_unavailable = window_limit < usize::MAX
                 }
@@ -248,11 +255,45 @@ impl Query {
         let limit = if self.layout.is_some() { usize::MAX } else { scope.code.scan_limit() };
         let mut scan = LimitedScan::new(aggregate, state, limit);
         let rows_max = if is_unavailable { scope.code.scan_limit() } else { window_limit };
-        self.visit_candidates(scope, timeline.filter(|_| !is_unavailable), range, rows_max, |row| {
+
+        // A summary of the candidates would skip those that only this event sees.
+        let adds_candidates = corrections.iter().any(|(row, sign)| *sign > 0 && self.is_candidate(*row));
+        let timeline = timeline.filter(|_| !is_unavailable && !adds_candidates);
+        self.visit_candidates(scope, timeline, range, rows_max, |row| {
             scan.add(row) && !(is_unsatisfiable && scan.has_failed())
         })?;
 
         scan.finish()
+    }
+
+    /// Evaluates `first` or `last`, given the timestamp of the selected row. Only the store knows the order of
+    /// the rows that share it.
+    fn select_at<'a>(
+        &self,
+        scope: &Scope<'a>,
+        inputs: &'a impl RuleInputs,
+        mut state: AggregateState<'a>,
+        time_us: i64,
+        rows_max: usize,
+    ) -> Outcome<Scalar<'a>> {
+        let aggregate = self.aggregate();
+        if aggregate.element.is_some_and(|element| aggregate.is_time(scope.code, element)) {
+            return Ok(Scalar::Time(time_us));
+        }
+
+        let range = Range { after_us: time_us - 1, until_us: time_us };
+        let mut row_budget = RowBudget::new(rows_max);
+        if !aggregate.may_stop_early()
+            && aggregate.has_more_than(scope, range, SHORT_BATCHED_ROWS)
+            && let Some(timeline) = inputs.ordered_timeline(aggregate.entity.into(), aggregate.history.into())
+        {
+            timeline
+                .visit_ties(time_us, |row| row_budget.admits(row) && state.add(row) && !state.has_elements());
+        } else {
+            aggregate.visit(scope, range, |row| row_budget.admits(row) && state.add(row));
+        }
+
+        if row_budget.is_exceeded() { Err(NoValue::ScanLimit) } else { state.finish() }
     }
 
     /// Visits the candidates in `range`, newest first. Long runs of other rows are skipped with a summary.
@@ -276,7 +317,10 @@ impl Query {
             self.aggregate().visit(scope, Range { until_us, ..range }, |row| {
                 let time_us = self.aggregate().time_of(row);
                 let is_candidate = self.is_candidate(row);
-                let is_counted = self.layout.is_some() || !is_candidate && timeline.is_none();
+
+                // Resuming at the timestamp of a visited candidate would visit it again.
+                let can_seek = timeline.is_some() && time_us < candidate_us;
+                let is_counted = self.layout.is_some() || !is_candidate && !can_seek;
                 if is_counted && !row_budget.admits(row) {
                     return false;
                 }
@@ -288,8 +332,7 @@ impl Query {
                 }
 
                 gap += 1;
-                // Resuming at the timestamp of a visited candidate would visit it again.
-                let should_seek = timeline.is_some() && gap > gap_max && time_us < candidate_us;
+                let should_seek = can_seek && gap > gap_max;
                 resume_us = should_seek.then_some(time_us);
                 !should_seek
             });
@@ -320,7 +363,7 @@ fn summarize<S: Summary, T>(
     signature: u128,
     Range { after_us, until_us }: Range,
     rows_max: usize,
-    create: impl FnOnce() -> S,
+    create: impl Fn() -> S,
     read: impl FnOnce(&mut S, usize) -> T,
 ) -> Result<T, NoSummary> {
     let work = || timeline.summarize(signature, (after_us, until_us), rows_max, create, read);

@@ -7,6 +7,7 @@ use super::{
     multiset::{Mode, Multiset, Statistics, Tracked, last_number, push_number},
 };
 use crate::{
+    budget,
     code::Reducer,
     evaluate::{NoValue, Outcome},
     sample::Sample,
@@ -90,6 +91,30 @@ impl Values {
         let keys = Multiset::new(layout_of(&query).mode);
         let duplicates = Multiset::new(SET);
         Values { query, keys, duplicates, irregular_rows: 0, scratch: Key::default() }
+    }
+
+    /// Calls `read` while some rows are removed (-1) or added (1).
+    pub(super) fn corrected<T>(
+        &mut self,
+        rows: &[(RowRef<'_>, i64)],
+        read: impl FnOnce(&mut Values) -> T,
+    ) -> T {
+        if rows.is_empty() {
+            return read(self);
+        }
+
+        // An exhausted budget would make the corrections permanent.
+        let result = budget::limit(u64::MAX, || {
+            for &(row, sign) in rows {
+                self.change(row, sign);
+            }
+            let result = read(self);
+            for &(row, sign) in rows.iter().rev() {
+                self.change(row, -sign);
+            }
+            result
+        });
+        result.expect("the budget is unlimited")
     }
 
     /// Reduces the keys in `ranges` for one of the queries that share this summary. For `first` and `last`,

@@ -74,6 +74,10 @@ impl RuleInputs for Inputs<'_> {
         self.has_cache.then_some(self.timeline)
     }
 
+    fn ordered_timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        self.timeline(entity, history)
+    }
+
     fn window_limit(&self) -> usize {
         self.window_limit
     }
@@ -606,6 +610,124 @@ fn unfinished_builds_match_a_plain_scan_under_writes_expiry_and_rollback() {
 
         assert!(exact_rounds > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn rows_with_one_timestamp_are_read_in_steps() {
+    const ROWS: i64 = 12_000;
+
+    let mut fixture = Fixture::new(1, 0);
+    for number in 0..ROWS {
+        fixture.insert(0, numbered_sale(number));
+    }
+    fixture.flush_with_cache(16 << 10);
+
+    for chain in LONG_CHAINS[..6].iter().chain(&[".first().card", ".last().card"]) {
+        let program = fixture.program(&[chain], 100);
+        let (_, reads) = fixture.observe_limited(&program, 10);
+        assert!(reads < ROWS as u64 / 2, "{chain}: {reads} reads");
+
+        let mut reads_before = fixture.disk_reads();
+        while fixture.stores[0].build_windows(100) {
+            assert!(fixture.disk_reads() - reads_before < ROWS as u64 / 2, "{chain}");
+            reads_before = fixture.disk_reads();
+        }
+
+        let (missing, reads) = fixture.observe_limited(&program, 11);
+        assert!(missing == 0 && reads < ROWS as u64 / 2, "{chain}: {missing} missing, {reads} reads");
+    }
+}
+
+#[test]
+fn builds_within_a_timestamp_survive_writes_flushes_and_expiry() {
+    for seed in 0..3 {
+        let mut fixture = Fixture::new(1, seed);
+        let mut random = SmallRng::seed_from_u64(seed);
+        let program = fixture.program(&[&LONG_CHAINS[..6], &[".first().card"]].concat(), 100);
+        for number in 0..4500 {
+            fixture.insert(number % 3 * 500, numbered_sale(number));
+            // The timestamps have rows in memory, in both tiers, or on disk.
+            if number == [-1, 2000, 4499][seed as usize] {
+                fixture.flush_with_cache(16 << 10);
+            }
+        }
+
+        for now in [1500, 2200, 1900, 2700] {
+            for step in 0..4 {
+                fixture.observe_limited(&program, now + step);
+                for number in 0..10 {
+                    let second = fixture.delete(random.random_range(0..fixture.rows.len()));
+                    fixture.insert(second, numbered_sale(-number));
+                    fixture.stores[0].build_windows(150);
+                }
+                if random.random_ratio(1, 4) {
+                    fixture.flush_with_cache(16 << 10);
+                }
+            }
+
+            fixture.finish_builds();
+            assert_eq!(fixture.observe_limited(&program, now + 4).0, 0, "seed {seed} at {now}");
+        }
+
+        fixture.expire(0, 1);
+        fixture.observe_limited(&program, 2710);
+        fixture.finish_builds();
+        assert_eq!(fixture.observe_limited(&program, 2710).0, 0, "seed {seed}");
+    }
+}
+
+/// Totals and a summary whose windows exceed the window limit of [`Fixture::observe_limited`].
+const SLIDING_CHAINS: [&str; 2] = [".within('2000s').sum(p, p.cents)", ".within('2000s').min(p, p.cents)"];
+
+#[test]
+fn late_and_current_events_do_not_cancel_each_others_builds() {
+    let mut fixture = key_on_disk(1, 6000);
+    let program = fixture.program(&SLIDING_CHAINS, 100);
+    for second in [2500, 6000, 2500] {
+        fixture.observe_limited(&program, second);
+    }
+    fixture.finish_builds();
+    assert_eq!(fixture.observe_limited(&program, 6000).0, 0);
+
+    for second in [5750, 5500, 5250].into_iter().chain([1500; 10]) {
+        fixture.observe_limited(&program, second);
+    }
+    assert_eq!(fixture.observe_limited(&program, 6001).0, 0);
+
+    fixture.finish_builds();
+    fixture.observe_limited(&program, 1500);
+    fixture.finish_builds();
+    for second in [1501, 6002, 1502] {
+        assert_eq!(fixture.observe_limited(&program, second).0, 0, "at {second}");
+    }
+}
+
+#[test]
+fn a_quiet_key_keeps_its_summary_and_catches_up_without_further_events() {
+    let mut fixture = key_on_disk(1, 2000);
+    let program = fixture.program(&SLIDING_CHAINS[1..], 100);
+    for second in [2000, 3300] {
+        assert_eq!(fixture.observe_limited(&program, second).0, 1);
+        fixture.finish_builds();
+        assert_eq!(fixture.observe_limited(&program, second).0, 0);
+    }
+
+    for second in 10_000..70_000 {
+        fixture.insert(second, Sale::new());
+    }
+    assert_eq!(fixture.observe_limited(&program, 3301).0, 0);
+}
+
+#[test]
+fn nested_scans_stop_within_a_timestamp() {
+    let mut fixture = Fixture::new(1, 0);
+    for number in 0..700 {
+        fixture.insert(0, numbered_sale(number));
+    }
+
+    let program = fixture.program(&[".exists(a, key.sales.exists(b, a.cents + b.cents < 0))"], 600);
+    let (found, visited) = fixture.observe(&program, 1, &Sale::new());
+    assert!(found == [Observed::ScanLimit] && visited < 600 * 400, "{visited} rows");
 }
 
 #[test]

@@ -84,6 +84,16 @@ fn computed_values_reach_rows_and_survive_redeployment() {
 }
 
 #[test]
+fn computed_value_beyond_the_scan_limit_is_reported() {
+    let changes = [("[event]", "scan_limit = 100\n[event]"), ("seen * 2", "past.sum(p, p.id + id)")];
+    let mut harness = Harness::new(&pack("", &changes));
+    for id in 0..=101 {
+        let reasons = call(&mut harness, "Pay", id, None)[2].to_string();
+        assert_eq!(reasons.contains("exceeded the scan limit"), id == 101, "{reasons}");
+    }
+}
+
+#[test]
 fn computed_column_defaults_if_missing_and_rejects_if_out_of_range() {
     let mut harness = Harness::new(&pack("", &[("\"seen\"", "'cents + 1'")]));
     call(&mut harness, "Pay", 1, None);

@@ -3,10 +3,14 @@
 use super::{
     budget::load,
     edge_cases::{explained, running},
-    operations::NoProgress,
+    operations::{DAY_US, Harness, NoProgress, spends},
     *,
 };
 use tollgate_analysis::{HistorySnapshot, backtest::Backtest};
+use tollgate_rules::runtime::{
+    labels::{EventLabel, Label},
+    timers::TimersFire,
+};
 
 /// A condition that is false, but needs a scan of all rows.
 const SCAN: &str = "owner.things.exists(t, t.size + size < 0)";
@@ -90,6 +94,83 @@ fn a_backtest_exceeds_the_limit_for_the_same_events() {
         .unwrap();
     let policy = &result.policies[0];
     assert_eq!((policy.comparison.changes.len(), policy.comparison.after.declined.hits), (0, 39));
+}
+
+/// Returns a database with a scan limit of 100, in which one wallet has `rows` events with one timestamp.
+fn flooded(rules: &str, rows: i64) -> Database {
+    let schema = "CREATE TABLE spends (wallet_id BIGINT NOT NULL, id BIGINT NOT NULL, at TIMESTAMP NOT NULL,
+            label VARCHAR(8));
+        PARTITION TABLE spends ON COLUMN wallet_id;
+        CREATE INDEX of_wallet ON spends (wallet_id, at);
+        CREATE STREAM alerts PARTITION ON COLUMN wallet_id (wallet_id BIGINT NOT NULL, reasons VARCHAR(1024));";
+    let policy = format!(
+        "policy = 'spends'\nscan_limit = 100\nentities = {{ wallet = 'wallet_id' }}
+         event = {{ table = 'spends', time = 'at', id = 'id', label = 'label', alert_if_late = true }}
+         alerts = {{ stream = 'alerts' }}\notherwise = {{ action = 'PASS' }}\n{rules}"
+    );
+    let files = vec![("schema.sql".to_string(), schema.to_string()), ("spends.toml".to_string(), policy)];
+    let mut database = Harness::new(&PackDef { name: "wallet".to_string(), files }).0;
+
+    let at_us = database.now_us - DAY_US;
+    for row in 1..=rows {
+        database.call("SPENDS.insert", (1, -row, Value::Timestamp(at_us), Value::Null)).unwrap();
+    }
+    database
+}
+
+/// Sends an event, finishes the builds that it starts, and returns its action.
+fn spend(database: &mut Database, id: i64, seconds_ago: i64) -> String {
+    let at = Value::Timestamp(database.now_us - seconds_ago * 1_000_000);
+    let answer = database.call("spends", (1, id, at)).unwrap();
+    for store in database.stores_mut() {
+        assert!((0..1000).any(|_| !store.build_windows(10_000)), "the builds do not end");
+    }
+    answer.get("action")
+}
+
+fn assert_one_alert(database: &Database, expected: &str) {
+    let reasons = database.table("alerts").column::<String>("reasons");
+    assert_eq!(reasons.iter().filter(|reason| reason.contains(expected)).count(), 1, "{reasons:?}");
+}
+
+#[test]
+fn late_events_and_later_labels_are_exact_beyond_the_window_limit() {
+    let rules = r#"[[rule]]
+        name = 'third'
+        when = 'wallet.spends.size() == 102002 && wallet.spends.filter(s, s.id > 0).max(s, s.id) == 2'
+        action = 'STOP'
+        [[rule]]
+        name = 'fraud'
+        when = 'wallet.spends.exists(s, s.label == "fraud")'
+        action = 'BLOCK'"#;
+    let mut database = flooded(rules, 102_000);
+    spend(&mut database, 1, 30);
+    assert_eq!(spend(&mut database, 3, 10), "PASS");
+    assert_eq!(spend(&mut database, 2, 20), "PASS");
+    assert_one_alert(&database, "PASS would have been STOP if 2");
+
+    let label = EventLabel { delay_us: Some(10 * DAY_US), ..EventLabel::new("1", Some("fraud")) };
+    database.call_system(&Label { policy: spends(), column: None, labels: vec![label] }).unwrap();
+    spend(&mut database, 4, 0);
+    assert_eq!(spend(&mut database, 5, 0), "PASS");
+
+    database.now_us += 11 * DAY_US;
+    assert_eq!(spend(&mut database, 6, 0), "BLOCK");
+}
+
+#[test]
+fn checks_without_a_caller_alert_beyond_the_limit() {
+    let rule = "[[rule]]\nname = 'scan'\nwhen = 'wallet.spends.exists(s, s.id + id > 99)'";
+    let mut database = flooded(&format!("{rule}\naction = 'STOP'"), 101);
+    spend(&mut database, 2, 10);
+    spend(&mut database, 1, 20);
+    assert_one_alert(&database, "STOP could not be checked after 1 arrived late");
+
+    let mut database = flooded(&format!("{rule}\nafter = '1s'"), 101);
+    spend(&mut database, 1, 0);
+    database.now_us += DAY_US;
+    database.call_system(&TimersFire::default()).unwrap();
+    assert_one_alert(&database, "Rule scan exceeded the scan limit");
 }
 
 #[test]

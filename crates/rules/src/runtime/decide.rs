@@ -385,7 +385,7 @@ pub(super) fn assess<'p>(
 }
 
 /// Evaluates a timer or scheduled run, applies its side effects, and returns whether they changed anything. A
-/// match raises an alert, except in a scheduled run that changed nothing.
+/// match raises an alert, except in a scheduled run that changed nothing. So does an exceeded scan limit.
 pub fn evaluate_in_background(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
@@ -401,16 +401,21 @@ pub fn evaluate_in_background(
 
     let event = Event { values, at_us, id: None };
     let mut hits = Positions::new();
-    let mut decision =
-        assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut Buffers::default())?;
+    let mut buffers = Buffers::default();
+    let mut decision = assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut buffers)?;
     drop(held);
+
+    // No caller sees the reason, and the decision is not stored.
+    let is_unevaluated = hits.is_empty()
+        && buffers.observations.exceed_scan_limit()
+        && !decision.evaluation.reasons.is_empty();
 
     // The caller's outcome, not that of these rules, determines whether rewards are granted.
     decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
 
-    if !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
+    if is_unevaluated || !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
         // A backtest has no ring, and nothing reads or trims its streams.
         if partitions.ring().is_some() {

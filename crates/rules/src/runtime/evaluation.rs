@@ -17,6 +17,8 @@ pub struct Hits {
     pub counted: Positions,
     /// The matches that have no effect because the rule is suppressed or demoted.
     pub(crate) muted: Vec<u16>,
+    /// Whether the action depends on a value that exceeded the scan limit.
+    pub(crate) is_past_scan_limit: bool,
 }
 
 /// Rule indexes.
@@ -79,7 +81,8 @@ fn evaluate_rules<'p>(
     let mut evaluation = build_result(logic, event, at_us, &hits.counted, unknown, buffers);
     if buffers.observations.exceed_scan_limit() {
         let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
-        scan_limit::enforce(logic, &observed, &hits.counted, &mut is_muted, &mut evaluation);
+        hits.is_past_scan_limit =
+            scan_limit::enforce(logic, &observed, &hits.counted, &mut is_muted, &mut evaluation);
     }
 
     (evaluation, hits)

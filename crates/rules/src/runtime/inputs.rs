@@ -194,7 +194,7 @@ impl<'a> StoreInputs<'a> {
     }
 
     #[inline(always)]
-    fn earlier_rows(&self, entity: usize, history: usize) -> Option<&EarlierRows> {
+    pub(super) fn earlier_rows(&self, entity: usize, history: usize) -> Option<&EarlierRows> {
         self.earlier.iter().find(|rows| rows.source == (entity, history))
     }
 
@@ -432,7 +432,18 @@ impl RuleInputs for StoreInputs<'_> {
 
     #[inline]
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
-        self.earlier_rows(entity, history).is_none().then(|| self.stored_rows(entity, history))
+        let earlier = self.earlier_rows(entity, history);
+        earlier.is_none_or(|earlier| earlier.is_large_key).then(|| self.stored_rows(entity, history))
+    }
+
+    #[inline]
+    fn corrections(&self, entity: usize, history: usize) -> Vec<(RowRef<'_>, i64)> {
+        self.earlier_rows(entity, history).map_or_else(Vec::new, EarlierRows::corrections)
+    }
+
+    fn ordered_timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        let source = self.earlier_rows(entity, history).is_none().then(|| self.source_rows(entity, history));
+        source.filter(|source| !needs_scan(source))
     }
 
     fn window_limit(&self) -> usize {

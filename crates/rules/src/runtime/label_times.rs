@@ -6,7 +6,7 @@
 
 use super::{
     buffers::with_key,
-    labels,
+    labeled_rows, labels,
     stored_decision::{DecisionHeader, LabelRecord},
     system_tables::Partitions,
 };
@@ -145,6 +145,9 @@ pub(crate) struct EarlierRows {
     time_offset: usize,
     /// The timestamp of the newest row that the window limit left unchecked.
     unchecked_us: Option<i64>,
+    /// Whether all rows were checked, and there are so many that rules should correct totals and summaries
+    /// instead of scanning.
+    pub(crate) is_large_key: bool,
 }
 
 impl EarlierRows {
@@ -164,25 +167,49 @@ impl EarlierRows {
         let mut unchecked_us = None;
         let mut rows = FxHashMap::<_, Vec<_>>::default();
 
-        // Visit one store at a time, because a merged scan would not reveal where each row came from.
-        for stores in timeline.stores.chunks(1) {
-            let mut budget = RowBudget::new(window_limit / timeline.stores.len());
-            Timeline { stores, ..timeline }.visit(since_us..=i64::MAX, |row| {
-                if !budget.admits(row) {
-                    unchecked_us = unchecked_us.max(Some(row.integer(time_offset, 8)));
-                    return false;
-                }
+        let mut check = |store: &'a Store, row: RowRef<'_>| {
+            let log_of = |id: &DecisionId| logs.log(store_of(store, row), id, row);
+            if let Some(earlier) = earlier_row(history, store, timeline.table, row, log_of, at_us) {
+                rows.entry(hash_of(row)).or_default().push([row.to_buf(), earlier]);
+            }
+        };
 
-                let log_of = |id: &DecisionId| logs.log(store_of(stores[0], row), id, row);
-                if let Some(earlier) = earlier_row(history, stores[0], timeline.table, row, log_of, at_us) {
-                    rows.entry(hash_of(row)).or_default().push([row.to_buf(), earlier]);
-                }
-                true
-            });
+        let labeled = labeled_rows::of_large_key(history, timeline, since_us, window_limit);
+        if let Some(labeled) = &labeled {
+            for row in labeled {
+                check(timeline.stores[0], row.as_ref());
+            }
+        } else {
+            // Visit one store at a time, because a merged scan would not reveal where each row came from.
+            for stores in timeline.stores.chunks(1) {
+                let mut budget = RowBudget::new(window_limit / timeline.stores.len());
+                Timeline { stores, ..timeline }.visit(since_us..=i64::MAX, |row| {
+                    if !budget.admits(row) {
+                        unchecked_us = unchecked_us.max(Some(row.integer(time_offset, 8)));
+                        return false;
+                    }
+
+                    check(stores[0], row);
+                    true
+                });
+            }
         }
 
         let may_differ = !rows.is_empty() || unchecked_us.is_some();
-        may_differ.then_some(EarlierRows { source: history.source, rows, time_offset, unchecked_us })
+        let is_large_key = labeled.is_some();
+        may_differ.then_some(EarlierRows {
+            source: history.source,
+            rows,
+            time_offset,
+            unchecked_us,
+            is_large_key,
+        })
+    }
+
+    /// Implements [`RuleInputs::corrections`](tollgate_cel::RuleInputs::corrections).
+    pub(crate) fn corrections(&self) -> Vec<(RowRef<'_>, i64)> {
+        let pairs = self.rows.values().flatten();
+        pairs.flat_map(|[stored, earlier]| [(stored.as_ref(), -1), (earlier.as_ref(), 1)]).collect()
     }
 
     /// Returns the version of a stored row that the event sees, or `None` if it is unknown.

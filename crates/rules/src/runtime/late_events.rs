@@ -1,19 +1,19 @@
 //! Out-of-order events. An event that arrives after newer events of its entity is counted at its own
 //! timestamp. The decisions on the newer events are not changed. Instead, they are reevaluated with the
 //! current rules, lists and ledgers, and an alert reports each decision that would have differed if the late
-//! event had arrived on time.
+//! event had arrived on time, or that the scan limit keeps from being checked.
 
 use super::{
     buffers::Buffers,
-    evaluation,
+    evaluation::{self, Hits},
     inputs::{StoreInputs, encoded},
     notifications, output_rows,
     stored_decision::{IdentifiedDecision, StoredDecision},
     system_tables::{self, Partitions},
 };
 use crate::model::{DataSources, Evaluation, Policy, RuleLogic, text_of};
-use std::ops::RangeInclusive;
-use tollgate_cel::{Observations, RuleInputs};
+use std::{collections::BTreeSet, ops::RangeInclusive};
+use tollgate_cel::{Observations, RowBudget, RuleInputs};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::{
     catalog::TableId,
@@ -21,6 +21,7 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
     value::Value,
 };
+use tollgate_storage::Timeline;
 
 /// The maximum number of recent decisions to reevaluate. This work adds to the late event's latency.
 const DECISIONS_MAX: usize = 32;
@@ -80,8 +81,8 @@ pub(crate) fn later_decisions(
             table: policy.event.table,
             unseen: unseen.map(|row| row.to_buf()).collect(),
         };
-        let (evaluation, _) = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
-        if evaluation.action == later.decided.decision.evaluation.action {
+        let (evaluation, hits, _) = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
+        if hits.is_past_scan_limit || evaluation.action == later.decided.decision.evaluation.action {
             found.push(later);
         }
     }
@@ -103,14 +104,18 @@ pub(crate) fn alert_on_changes(
     for later in candidates {
         // The rules may read the late event's row through an entity copy.
         partitions.deliver_copies()?;
-        let (mut evaluation, observations) =
+        let (mut evaluation, hits, observations) =
             reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         let IdentifiedDecision { id, mut decision } = later.decided;
         let original = &decision.evaluation.action;
         let revised = &evaluation.action;
-        if original != revised {
+        if hits.is_past_scan_limit || original != revised {
             let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
-            let message = format!("{original} would have been {revised} if {late} had arrived on time");
+            let message = if hits.is_past_scan_limit {
+                format!("{original} could not be checked after {late} arrived late")
+            } else {
+                format!("{original} would have been {revised} if {late} had arrived on time")
+            };
             evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
             decision.extras.computed =
                 policy.logic.computed_values(&decision.event, decision.at_us, &observations)?;
@@ -130,17 +135,17 @@ fn reevaluate<'p>(
     partitions: &Partitions<'_, '_>,
     home: usize,
     later: &LaterDecision,
-) -> Result<(Evaluation<'p>, Observations), Abort> {
+) -> Result<(Evaluation<'p>, Hits, Observations), Abort> {
     debug_assert!(!later.unseen.is_empty(), "an event must not see its own row");
 
     let stores = partitions.held_stores();
     let decision = &later.decided.decision;
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
-    let inputs = WithoutRows { inputs, table: later.table, rows: &later.unseen };
+    let inputs = WithoutRows { inputs, sources, table: later.table, rows: &later.unseen };
     let mut buffers = Buffers::default();
 
     // Mute the rules that were muted originally, so that an expired suppression cannot cause an alert.
-    let (evaluation, _) = evaluation::evaluate(
+    let (evaluation, hits) = evaluation::evaluate(
         logic,
         &decision.event,
         decision.at_us,
@@ -149,14 +154,42 @@ fn reevaluate<'p>(
         &mut buffers,
     )?;
 
-    Ok((evaluation, buffers.observations))
+    Ok((evaluation, hits, buffers.observations))
 }
 
 /// Rule inputs that hide the given rows, so that a reevaluated event sees neither itself nor later arrivals.
 struct WithoutRows<'a> {
     inputs: StoreInputs<'a>,
+    sources: &'a DataSources,
     table: TableId,
     rows: &'a [RowBuf],
+}
+
+impl WithoutRows<'_> {
+    /// Returns a history's timeline and the hidden rows in it, unless finding them exceeds the window limit.
+    fn locate(&self, entity: usize, history: usize) -> Option<(Timeline<'_>, Vec<RowRef<'_>>)> {
+        let timeline = self.inputs.timeline(entity, history)?;
+        let path = &self.sources.entities[entity].histories[history];
+        let mut found = Vec::new();
+        if path.table != self.table {
+            return Some((timeline, found));
+        }
+
+        let copied = self.inputs.copied_rows(entity, history, self.table, self.rows);
+        let mut budget = RowBudget::new(self.window_limit());
+        for time_us in
+            BTreeSet::from_iter(self.rows.iter().map(|row| row.as_ref().integer(path.time_offset, 8)))
+        {
+            timeline.visit(time_us..=time_us, |row| {
+                if self.rows.iter().chain(&copied).any(|unseen| unseen.as_ref() == row) {
+                    found.push(row);
+                }
+                found.len() < self.rows.len() && budget.admits(row)
+            });
+        }
+
+        (!budget.is_exceeded()).then_some((timeline, found))
+    }
 }
 
 impl RuleInputs for WithoutRows<'_> {
@@ -182,6 +215,25 @@ impl RuleInputs for WithoutRows<'_> {
         let copied = self.inputs.copied_rows(entity, history, self.table, self.rows);
         let is_unseen = |row| self.rows.iter().chain(&copied).any(|unseen| unseen.as_ref() == row);
         self.inputs.visit_except(entity, history, times, is_unseen, visit);
+    }
+
+    fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        self.locate(entity, history).map(|(timeline, _)| timeline)
+    }
+
+    fn corrections(&self, entity: usize, history: usize) -> Vec<(RowRef<'_>, i64)> {
+        let Some((_, hidden)) = self.locate(entity, history) else { return Vec::new() };
+        let earlier = self.inputs.earlier_rows(entity, history);
+
+        let mut corrections = self.inputs.corrections(entity, history);
+        for row in hidden {
+            corrections.push((earlier.and_then(|earlier| earlier.version_of(row)).unwrap_or(row), -1));
+        }
+        corrections
+    }
+
+    fn window_limit(&self) -> usize {
+        self.inputs.window_limit()
     }
 
     fn take_truncation(&self) -> bool {

@@ -16,6 +16,7 @@ pub mod guards;
 pub mod holders;
 pub mod inputs;
 pub mod label_times;
+mod labeled_rows;
 pub mod labels;
 mod late_events;
 pub mod ledgers;

@@ -4,7 +4,8 @@
 use crate::model::{Evaluation, ObservedEvent, Precedence, Rule, RuleLogic};
 
 /// Makes the decision at least as strict as the policy's action for an exceeded scan limit, and adds a
-/// reason. Rules that could not have changed the decision are ignored.
+/// reason. Rules that could not have changed the decision are ignored. Returns whether the action depends on
+/// an exceeded limit.
 #[cold]
 pub(super) fn enforce<'p>(
     logic: &'p RuleLogic,
@@ -12,7 +13,7 @@ pub(super) fn enforce<'p>(
     hits: &[u16],
     is_muted: &mut dyn FnMut(&Rule) -> bool,
     evaluation: &mut Evaluation<'p>,
-) {
+) -> bool {
     let ObservedEvent { event, at_us, observations } = *observed;
     let hits = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
     let deciding = hits.clone().fold(None, Rule::deciding);
@@ -39,11 +40,18 @@ pub(super) fn enforce<'p>(
         {
             "The score".to_owned()
         }
-        _ => return,
+        _ => {
+            // A column or response field would otherwise get its default without any notice.
+            let mut outputs = logic.computed.iter();
+            if let Some(output) = outputs.find(|output| {
+                logic.program.exceeds_scan_limit(output.expression, event, at_us, observations)
+            }) {
+                add_reason(logic, &format!("The value of {}", output.destination), evaluation);
+            }
+            return false;
+        }
     };
-
-    let reason = format!("{subject} exceeded the scan limit of {} rows", logic.program.scan_limit());
-    evaluation.reasons = std::iter::once(&*reason).chain(evaluation.reasons.iter()).collect();
+    add_reason(logic, &subject, evaluation);
 
     // An equally strict fallback replaces only the default action, which applies when no rule matched.
     if let Some(fallback) = &logic.past_scan_limit
@@ -54,4 +62,11 @@ pub(super) fn enforce<'p>(
         evaluation.outcome = fallback.outcome;
         evaluation.customer = None;
     }
+
+    true
+}
+
+fn add_reason(logic: &RuleLogic, subject: &str, evaluation: &mut Evaluation<'_>) {
+    let reason = format!("{subject} exceeded the scan limit of {} rows", logic.program.scan_limit());
+    evaluation.reasons = std::iter::once(&*reason).chain(evaluation.reasons.iter()).collect();
 }

@@ -37,8 +37,7 @@ fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
         assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
 
         let mut oldest_first = Vec::new();
-        let end = ScanEnd::at(i64::MAX);
-        history.scan(probe, -1, end, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
+        history.scan(probe, -1, |_| true, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
         assert_eq!(&oldest_first, rows);
 
         let mut expected = found;

@@ -81,7 +81,7 @@ impl RowBlock {
         if !self.tail_offsets.is_empty() {
             self.tails.extend_from_slice(row.tail);
             let Ok(end) = self.tails.len().try_into() else {
-                DiskError("the rows with one key and timestamp exceed 4 GiB".into()).raise()
+                DiskError("the cached rows of a table exceed 4 GiB".into()).raise()
             };
             self.tail_offsets.push(end);
         }
@@ -194,6 +194,21 @@ impl<'a> KeyRows<'a> {
     pub(super) fn since(self, time_us: i64) -> KeyRows<'a> {
         let first = time_us.checked_sub(1).map_or(self.first, |before_us| self.index_after(before_us));
         KeyRows { first, older_us: self.older_us.filter(|older_us| *older_us >= time_us), ..self }
+    }
+
+    /// Returns the index of the first row after `position`.
+    pub(super) fn index_after_position(self, position: Position) -> usize {
+        if position == Position::last(position.time_us) {
+            return self.index_after(position.time_us);
+        }
+
+        let is_earlier = |offset| self.block.position(self.first + offset) <= position;
+        self.first + partition_point(self.end - self.first, is_earlier)
+    }
+
+    /// Omits the rows after `position`.
+    pub(super) fn through(self, position: Position) -> KeyRows<'a> {
+        KeyRows { end: self.index_after_position(position), ..self }
     }
 
     pub(super) fn locator(self, index: usize) -> Key {

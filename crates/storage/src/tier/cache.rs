@@ -4,7 +4,7 @@
 //! carries the segments over to the next version. All table caches share one budget, which is enforced by
 //! the clock algorithm.
 
-use super::segment::Segment;
+use super::{format::Position, segment::Segment};
 use crate::id_table::bytes_hash;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -154,14 +154,15 @@ impl Segments {
         shared.hits.fetch_add(std::mem::take(&mut self.unreported_hits), Relaxed);
     }
 
-    fn find(&self, key: &[u8], time_us: i64) -> Result<Arc<Segment>, RangeInclusive<i64>> {
+    fn find(&self, key: &[u8], position: Position) -> Result<Arc<Segment>, RangeInclusive<Position>> {
         let segments = self.by_key.get(key).map_or(&[][..], |segments| segments);
-        let (earlier, later) = segments.split_at(segments.partition_point(|segment| segment.to_us < time_us));
+        let (earlier, later) = segments.split_at(segments.partition_point(|segment| segment.to < position));
         match later.first() {
-            Some(segment) if segment.from_us <= time_us => Ok(segment.clone()),
+            Some(segment) if segment.from <= position => Ok(segment.clone()),
             next => {
-                let from_us = earlier.last().map_or(i64::MIN, |segment| segment.to_us + 1);
-                Err(from_us..=next.map_or(i64::MAX, |segment| segment.from_us - 1))
+                let from = earlier.last().and_then(|segment| segment.to.offset(1));
+                let to = next.and_then(|segment| segment.from.offset(-1));
+                Err(from.unwrap_or(Position::first(i64::MIN))..=to.unwrap_or(Position::last(i64::MAX)))
             }
         }
     }
@@ -181,10 +182,14 @@ impl TableCache {
         table
     }
 
-    /// Returns the segment that covers `time_us`, or else the uncached time range around it.
-    pub(super) fn get(&self, key: &[u8], time_us: i64) -> Result<Arc<Segment>, RangeInclusive<i64>> {
+    /// Returns the segment that covers `position`, or else the uncached range around it.
+    pub(super) fn get(
+        &self,
+        key: &[u8],
+        position: Position,
+    ) -> Result<Arc<Segment>, RangeInclusive<Position>> {
         let mut segments = lock(&self.segments);
-        let segment = match segments.find(key, time_us) {
+        let segment = match segments.find(key, position) {
             Ok(segment) => segment,
             Err(gap) => {
                 self.shared.misses.fetch_add(1, Relaxed);
@@ -202,21 +207,21 @@ impl TableCache {
     }
 
     /// Like `get`, but does not count as a hit or miss.
-    pub(super) fn peek(&self, key: &[u8], time_us: i64) -> Option<Arc<Segment>> {
+    pub(super) fn peek(&self, key: &[u8], position: Position) -> Option<Arc<Segment>> {
         let segments = lock(&self.segments);
-        let segment = segments.find(key, time_us).ok()?;
+        let segment = segments.find(key, position).ok()?;
         segment.is_referenced.store(true, Relaxed);
         Some(segment)
     }
 
     /// Adds a segment, unless another thread has added an overlapping one.
     pub(super) fn insert(&self, segment: &Arc<Segment>) {
-        debug_assert!(segment.from_us <= segment.to_us, "a segment covers at least one timestamp");
+        debug_assert!(segment.from <= segment.to, "a segment covers at least one position");
 
         let mut segments = lock(&self.segments);
         let key_segments = segments.by_key.entry(segment.key.clone()).or_default();
-        let index = key_segments.partition_point(|other| other.to_us < segment.from_us);
-        if key_segments.get(index).is_none_or(|next| next.from_us > segment.to_us) {
+        let index = key_segments.partition_point(|other| other.to < segment.from);
+        if key_segments.get(index).is_none_or(|next| next.from > segment.to) {
             key_segments.insert(index, segment.clone());
             segments.clock.push_back(segment.clone());
         }
@@ -233,7 +238,7 @@ impl TableCache {
         let len = lock(&self.segments).clock.len();
         for first in (0..len).step_by(LIST_BATCH) {
             let entry =
-                |segment: &Arc<Segment>| ((bytes_hash(&segment.key), segment.to_us), Arc::downgrade(segment));
+                |segment: &Arc<Segment>| ((bytes_hash(&segment.key), segment.to), Arc::downgrade(segment));
             listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));
         }
 
@@ -256,7 +261,7 @@ impl TableCache {
             }
 
             let key_segments = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
-            let index = key_segments.partition_point(|other| other.to_us < segment.from_us);
+            let index = key_segments.partition_point(|other| other.to < segment.from);
             let removed = key_segments.remove(index);
             debug_assert!(Arc::ptr_eq(&removed, &segment), "the segments of a key do not overlap");
             if key_segments.is_empty() {

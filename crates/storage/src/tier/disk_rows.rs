@@ -6,7 +6,7 @@ use super::{
     block::KeyRows,
     cache::lock,
     disk_table::{scan_tree, starts_with},
-    format::{Key, KeyRange},
+    format::{Key, KeyRange, Position},
     merge::{merge, sort_groups, sorted},
     read_limit::{SMALL_TABLE_ROWS, is_in_transaction},
     segment::Segment,
@@ -143,26 +143,39 @@ impl DiskRows {
         self.table.get(key, |locator| self.tombstones.hides(locator))
     }
 
-    /// Returns the history rows with the same key and timestamp as `row`.
-    fn equal_times<'a>(&'a self, row: RowRef<'_>) -> KeyRows<'a> {
-        let table = &*self.table;
-        let time_us = table.history_timestamp().expect("the table is a history").read(row.fixed);
-        let key = key::of_row(row, &table.clustering[..1]);
+    /// Iterates over the parts of a key's rows at `time_us`, last first. A part consists of its segment, or
+    /// `None` if it is resident, and its last position.
+    fn parts_at<'a>(
+        &'a self,
+        key: &'a [u8],
+        time_us: i64,
+    ) -> impl Iterator<Item = (Option<Arc<Segment>>, Position)> {
+        let mut next = Some(Position::last(time_us));
 
-        let rows = if table.resident().covers(time_us) {
-            table.resident().rows_of(self.pinned_keys.push(key.into()).1)
-        } else {
-            self.pinned_segments.push(self.segment_for_write(&key, time_us)).1.rows()
-        };
-        rows.up_to(time_us).since(time_us)
+        std::iter::from_fn(move || {
+            let last = next.filter(|next| next.time_us == time_us)?;
+            let segment = (!self.table.resident().covers(time_us)).then(|| self.segment_for_write(key, last));
+            next = segment.as_ref().and_then(|segment| segment.from.offset(-1));
+            Some((segment, last))
+        })
     }
 
-    /// Returns a segment that covers a key and timestamp.
+    /// Returns the rows of a segment, or else the resident rows of `key`.
+    pub(super) fn rows_in<'a>(&'a self, segment: Option<&'a Segment>, key: &'a [u8]) -> KeyRows<'a> {
+        segment.map_or_else(|| self.table.resident().rows_of(key), Segment::rows)
+    }
+
+    fn key_and_time(&self, row: RowRef<'_>) -> (Vec<u8>, i64) {
+        let timestamp = self.table.history_timestamp().expect("the table is a history");
+        (key::of_row(row, &self.table.clustering[..1]), timestamp.read(row.fixed))
+    }
+
+    /// Returns a segment that covers a key and position.
     ///
     /// Scattered writes read only that timestamp, so that they neither fill the cache nor pin unrelated rows.
     /// Writes to many rows of one key read whole segments, which saves a seek per row.
-    fn segment_for_write(&self, key: &[u8], time_us: i64) -> Arc<Segment> {
-        if let Some(segment) = self.table.cache.peek(key, time_us) {
+    fn segment_for_write(&self, key: &[u8], position: Position) -> Arc<Segment> {
+        if let Some(segment) = self.table.cache.peek(key, position) {
             return segment;
         }
 
@@ -171,29 +184,40 @@ impl DiskRows {
         *count = if *last_key == key { *count + 1 } else { 1 };
         key.clone_into(last_key);
         if *count < BULK_MISSES {
-            return self.table.read_segment_at(key, time_us);
+            return self.table.read_segment_at(key, position);
         }
 
         *count = 0;
         // The write does not need the other rows of the segment, which may be unreadable.
-        DiskError::catch(|| self.table.segment(key, i64::MIN..=time_us))
-            .unwrap_or_else(|_| self.table.read_segment_at(key, time_us))
+        DiskError::catch(|| self.table.segment(key, i64::MIN, position))
+            .unwrap_or_else(|_| self.table.read_segment_at(key, position))
     }
 
     /// Returns the locator of the last live history row that equals `row`.
-    pub(super) fn locate_equal(&self, row: RowRef<'_>) -> Option<Key> {
-        let rows = self.equal_times(row);
-        let equal = (rows.first..rows.end).rev().filter(|index| rows.block.row(*index) == row);
-        equal.map(|index| rows.locator(index)).find(|locator| !self.tombstones.hides(locator))
+    pub(crate) fn locate_equal(&self, row: RowRef<'_>) -> Option<Key> {
+        let (key, time_us) = self.key_and_time(row);
+
+        self.parts_at(&key, time_us).find_map(|(segment, last)| {
+            let rows = self.rows_in(segment.as_deref(), &key).through(last).since(time_us);
+            let equal = (rows.first..rows.end).rev().filter(|index| rows.block.row(*index) == row);
+            equal.map(|index| rows.locator(index)).find(|locator| !self.tombstones.hides(locator))
+        })
     }
 
-    /// Iterates over the live history rows with the same key and timestamp as `row`, last first.
+    /// Iterates over the live history rows with the same key and timestamp as `row`, last first. Pins the
+    /// rows that it passes.
     pub(crate) fn rows_at_same_time<'a>(
         &'a self,
         row: RowRef<'_>,
     ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        let rows = self.equal_times(row);
-        rows.live(&self.tombstones).rev().map(move |index| rows.block.row(index))
+        let (key, time_us) = self.key_and_time(row);
+        let key: &[u8] = self.pinned_keys.push(key.into()).1;
+
+        self.parts_at(key, time_us).flat_map(move |(segment, last)| {
+            let segment = segment.map(|segment| &**self.pinned_segments.push(segment).1);
+            let rows = self.rows_in(segment, key).through(last).since(time_us);
+            rows.live(&self.tombstones).rev().map(move |index| rows.block.row(index))
+        })
     }
 
     /// Streams the rows whose locators are in `range`.

@@ -266,7 +266,10 @@ impl FlushedTable {
         // Each search continues from the previous one, because a hot key has many segments and many chunks.
         let mut previous: Option<(Arc<Segment>, _)> = None;
         for segment in base.cache.list() {
-            let to_us = segment.to_us.min(older_us);
+            // New rows follow all others with their timestamp, so only the last of its segments gets them.
+            let is_partial = segment.to < Position::last(segment.to.time_us);
+            let Some(to_us) = segment.to.time_us.checked_sub(i64::from(is_partial)) else { continue };
+            let to_us = to_us.min(older_us);
             let flushed = match previous {
                 Some((newer, rows)) if newer.key == segment.key => rows,
                 _ => self.heads.rows(self.rows.pages(), &segment.key),
@@ -275,7 +278,7 @@ impl FlushedTable {
             previous = Some((segment.clone(), flushed));
 
             let evicted = old_resident.rows_of(&segment.key).up_to(to_us);
-            let mut rows = self.disk.positions(flushed.take_from(segment.from_us));
+            let mut rows = self.disk.positions(flushed.take_from(segment.from.time_us));
             rows.extend(evicted.live_rows(&self.tombstones));
             self.disk.carry_over(&segment, &self.tombstones, rows);
         }

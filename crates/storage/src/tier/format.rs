@@ -45,6 +45,24 @@ pub(super) struct Position {
 }
 
 impl Position {
+    /// Returns the lowest position with a timestamp.
+    pub(super) fn first(time_us: i64) -> Position {
+        Position { time_us, flush: 0, ordinal: 0 }
+    }
+
+    /// Returns the highest position with a timestamp.
+    pub(super) fn last(time_us: i64) -> Position {
+        Position { time_us, flush: u32::MAX, ordinal: u32::MAX }
+    }
+
+    /// Returns the position at a distance from this one, unless it is out of range.
+    pub(super) fn offset(self, distance: i128) -> Option<Position> {
+        let bits =
+            (i128::from(self.time_us) << 64) | (i128::from(self.flush) << 32) | i128::from(self.ordinal);
+        let bits = bits.checked_add(distance)?;
+        Some(Position { time_us: (bits >> 64) as i64, flush: (bits >> 32) as u32, ordinal: bits as u32 })
+    }
+
     /// Returns the locator of the row, given the value of its table's time column.
     pub(super) fn locator(self, key: &[u8], time: i64) -> Key {
         concat(&[

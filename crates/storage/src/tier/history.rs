@@ -5,9 +5,10 @@
 use super::{
     ALL_TIMES, Direction, DiskError, DiskRows, RowStream,
     block::{KeyRows, RowBlock},
-    format::Key,
+    format::{Key, Position},
 };
 use crate::{
+    RowCow,
     chunks::FEW_ROWS,
     history::{MemoryHistory, ScanEnd},
     index::Index,
@@ -15,7 +16,10 @@ use crate::{
     local_timeline::{LocalTimeline, with_time},
     table::Table,
 };
-use std::ops::{Bound, Range, RangeInclusive};
+use std::{
+    cell::Cell,
+    ops::{Bound, Range, RangeInclusive},
+};
 use tollgate_schema::row::RowRef;
 
 /// An iterator over the rows of one key in a history table, newest first.
@@ -35,6 +39,8 @@ struct DiskHistory<'a> {
     part: KeyRows<'a>,
     /// The rows of `part` from this index on are known to be live.
     live_from: usize,
+    /// The start of the current segment, which can lie between rows with the same timestamp.
+    segment_start: Option<&'a Position>,
 }
 
 /// Adjacent rows of a chunk or block, oldest first.
@@ -51,7 +57,7 @@ impl<'a> DiskHistory<'a> {
     fn new(rows: &'a DiskRows, key: &[u8], until_us: i64) -> DiskHistory<'a> {
         let (_, key) = rows.pinned_keys.push(Key::from_slice(key));
         let part = rows.table.resident().end_of(key).up_to(until_us).since(rows.earliest_us());
-        DiskHistory { rows, part, live_from: part.end }
+        DiskHistory { rows, part, live_from: part.end, segment_start: None }
     }
 
     #[inline(never)]
@@ -90,9 +96,14 @@ impl<'a> DiskHistory<'a> {
                 let part = if table.resident().covers(until_us) {
                     table.resident().rows_of(self.part.key)
                 } else {
+                    let last = Position::last(until_us);
+                    let last = self.segment_start.map_or(Some(last), |start| start.offset(-1))?.min(last);
+
                     // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
-                    let segment = table.segment(self.part.key, from_us..=until_us);
-                    self.rows.pinned_segments.push(segment).1.rows()
+                    let (_, segment) =
+                        self.rows.pinned_segments.push(table.segment(self.part.key, from_us, last));
+                    self.segment_start = Some(&segment.from);
+                    segment.rows().through(last)
                 };
 
                 self.part = part.up_to(until_us).since(from_us);
@@ -274,7 +285,65 @@ impl Table {
     }
 }
 
+impl DiskRows {
+    /// Passes the live rows of a key from `first` on to `find`, oldest first, until it returns a value. Each
+    /// row is given as an index into a block. Pins nothing.
+    pub(super) fn find_from<T>(
+        &self,
+        key: &[u8],
+        first: Position,
+        mut find: impl FnMut(&RowBlock, usize) -> Option<T>,
+    ) -> Option<T> {
+        let resident = self.table.resident();
+        let mut next = first.max(Position::first(self.earliest_us()));
+
+        loop {
+            let segment =
+                (!resident.covers(next.time_us)).then(|| self.table.segment(key, next.time_us, next));
+            let mut rows = self.rows_in(segment.as_deref(), key);
+            rows.first = next.offset(-1).map_or(rows.first, |previous| rows.index_after_position(previous));
+
+            let found = rows.live(&self.tombstones).find_map(|index| find(rows.block, index));
+            if found.is_some() {
+                return found;
+            }
+
+            next = segment?.to.min(Position::last(resident.older_us?)).offset(1)?;
+        }
+    }
+}
+
 impl<'a> LocalTimeline<'a, '_> {
+    /// Implements [`Timeline::visit_ties`](crate::Timeline::visit_ties). Returns whether it visited all rows.
+    pub(crate) fn visit_ties(&self, time_us: i64, mut visit: impl FnMut(RowRef<'a>) -> bool) -> bool {
+        let disk = self.table.disk.as_deref();
+        let pin = |row: RowCow<'a>| match row {
+            RowCow::Stored(row) => row,
+            computed => disk.expect("the row is from disk").pin(computed),
+        };
+        if let Some(index) = self.index {
+            return self.index_rows(index, time_us..=time_us, Direction::Forward).map(pin).all(visit);
+        }
+
+        let wants_more = Cell::new(true);
+        let admits = |other_us: i64| other_us == time_us && wants_more.get();
+        if let Some(disk) = disk {
+            disk.find_from(self.key, Position::first(time_us), |block, index| {
+                if !admits(block.time_us(index)) {
+                    return Some(());
+                }
+
+                wants_more.set(visit(pin(RowCow::Computed(block.row(index).to_buf()))));
+                None
+            });
+        }
+
+        let history = self.table.history();
+        let probe = history.keying.probe_encoded(self.key);
+        history.scan(probe, time_us - 1, admits, &mut 0, |_, row| wants_more.set(visit(row)));
+        wants_more.get()
+    }
+
     /// Streams the rows of both tiers through the timeline's index.
     pub(crate) fn index_rows(
         &self,
@@ -346,37 +415,23 @@ impl<'a> LocalTimeline<'a, '_> {
 
         // A lower bound on the timestamp of the next row in memory.
         let mut memory_us = first_us;
-        let mut next_us = Some(first_us.max(disk.earliest_us()));
-        let resident = disk.table.resident();
+        let next_us = disk.find_from(self.key, Position::first(first_us), |block, index| {
+            let time_us = block.time_us(index);
 
-        while let Some(from_us) = next_us {
-            let segment =
-                (!resident.covers(from_us)).then(|| disk.table.segment(self.key, from_us..=from_us));
-            let rows = segment.as_ref().map_or_else(|| resident.rows_of(self.key), |segment| segment.rows());
-
-            for index in rows.since(from_us).live(&disk.tombstones) {
-                let time_us = rows.block.time_us(index);
-                let row = rows.block.row(index);
-
-                // First visit the rows in memory that precede this disk row.
-                while memory_us < time_us {
-                    let part = ScanEnd::at(end.until_us.min(time_us - 1));
-                    memory_us = history.scan(probe, memory_us - 1, part, hint, &mut *visit);
-                    if memory_us < time_us && !end.admits(memory_us) {
-                        return memory_us;
-                    }
-                }
-
-                if !end.admits(time_us) {
-                    return time_us;
-                }
-
-                visit(time_us, row);
+            // First visit the rows in memory that precede this disk row.
+            if memory_us < time_us {
+                let admits = |other_us| other_us < time_us && end.admits(other_us);
+                memory_us = history.scan(probe, memory_us - 1, admits, hint, &mut *visit);
+            }
+            if memory_us < time_us || !end.admits(time_us) {
+                return Some(memory_us.min(time_us));
             }
 
-            next_us = segment.and_then(|segment| segment.to_us.min(resident.older_us?).checked_add(1));
-        }
+            visit(time_us, block.row(index));
+            None
+        });
 
-        history.scan(probe, memory_us - 1, end, hint, visit)
+        next_us
+            .unwrap_or_else(|| history.scan(probe, memory_us - 1, |time_us| end.admits(time_us), hint, visit))
     }
 }

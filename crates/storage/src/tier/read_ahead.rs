@@ -1,6 +1,6 @@
 //! Warms the caches from other threads, so that transactions rarely wait for the disk.
 
-use super::{DiskError, DiskTable, cache::lock, segment::Segment};
+use super::{DiskError, DiskTable, cache::lock, format::Position, segment::Segment};
 use crate::{Store, dynamic::push_value, key, shape::ShapeKind};
 use std::{
     ops::RangeInclusive,
@@ -39,7 +39,7 @@ impl Store {
         let key = encode(disk, key)?;
         let is_summarized = self.table(table).totals.covers(disk.clustering[0], &key, SUMMARIZED_ROWS_MIN);
         let times = if is_summarized { *times.end()..=*times.end() } else { times };
-        let is_cached = has_segments(disk, &times, |time_us| disk.cache.peek(&key, time_us));
+        let is_cached = has_segments(disk, &times, |position| disk.cache.peek(&key, position));
         (!is_cached && disk.may_have_older_rows(&key, &times)).then_some(times)
     }
 }
@@ -58,7 +58,7 @@ impl ReadAhead {
         let Some((table, key)) = self.resolve(table, key) else { return Ok(()) };
         DiskError::catch(|| {
             if table.shape.kind == ShapeKind::History {
-                has_segments(&table, &times, |time_us| Some(table.segment(&key, *times.start()..=time_us)));
+                has_segments(&table, &times, |position| Some(table.segment(&key, *times.start(), position)));
             } else {
                 table.get(&key, |_| false);
             }
@@ -95,16 +95,16 @@ fn encode(table: &DiskTable, key: &Value) -> Option<Vec<u8>> {
 fn has_segments(
     table: &DiskTable,
     times: &RangeInclusive<i64>,
-    segment_at: impl Fn(i64) -> Option<Arc<Segment>>,
+    segment_at: impl Fn(Position) -> Option<Arc<Segment>>,
 ) -> bool {
-    let mut next_us = table.resident().older_us.min(Some(*times.end()));
+    let mut next = table.resident().older_us.min(Some(*times.end())).map(Position::last);
     let mut bytes = 0;
-    while let Some(time_us) = next_us
-        && time_us >= *times.start()
+    while let Some(position) = next
+        && position.time_us >= *times.start()
         && bytes < KEY_BYTES_MAX
     {
-        let Some(segment) = segment_at(time_us) else { return false };
-        next_us = segment.from_us.checked_sub(1);
+        let Some(segment) = segment_at(position) else { return false };
+        next = segment.from.offset(-1);
         bytes += segment.block.bytes;
     }
 
