@@ -373,6 +373,11 @@ impl TtlTable {
                 let table = &stores[0].catalog().table(self.table).name;
                 tracing::error!(%table, %error, "cannot expire rows; retrying");
             }
+
+            // Unreadable reviews must not retain all later decisions, which would fill the disk.
+            if cases::tracks_reviews(stores[0].catalog().table(self.table)) && stores[0].has_corrupt_file() {
+                self.reached_us = self.ttl.cutoff(now_us).min(self.limit_us);
+            }
         }
 
         self.is_failing = outcome.is_err();
@@ -389,7 +394,10 @@ impl TtlTable {
             return None;
         }
 
-        let uncounted = retention::uncounted_cutoff(store, self.table).unwrap_or(i64::MAX);
+        // A corrupt file can stop the indexer, and then leaves only if expiry does not wait for that.
+        let uncounted =
+            if store.has_corrupt_file() { None } else { retention::uncounted_cutoff(store, self.table) };
+        let uncounted = uncounted.unwrap_or(i64::MAX);
         let cutoff = self.ttl.cutoff(now_us).min(self.limit_us).min(uncounted);
         if cases::tracks_reviews(store.catalog().table(self.table)) {
             return Some(vec![expire_reviews(store, self.table, cutoff, now_us)]);

@@ -114,6 +114,18 @@ fn decisions_wait_for_their_reviews() {
 }
 
 #[test]
+fn decisions_do_not_wait_for_corrupt_reviews() {
+    let mut disk = MemoryDisk::default();
+    let mut database = database(&mut disk);
+    disk.fail_reads(true);
+    expire(&mut database, 31);
+
+    disk.fail_reads(false);
+    let tables = ["REFUNDS", "TOLLGATE_REVIEWS", "TOLLGATE_DECISIONS_OF_REFUNDS"];
+    assert_eq!(tables.map(|table| database.table(table).rows.len()), [0, EVENTS, 0]);
+}
+
+#[test]
 fn decisions_with_outdated_base_times_last_as_long_as_any_event() {
     let add_column = "ALTER TABLE pays ADD COLUMN seen TIMESTAMP DEFAULT NOW";
     let move_ttl = "ALTER TABLE pays ALTER USING TTL 30 DAYS ON COLUMN seen";

@@ -106,9 +106,7 @@ pub trait DiskTree: Any + Debug + Send + Sync {
     fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool;
 
     /// Returns whether some entries are known to be unreadable. Performs no I/O.
-    fn has_corrupt_file(&self) -> bool {
-        false
-    }
+    fn has_corrupt_file(&self) -> bool;
 }
 
 /// The identity of a tree within a partition: its table, and its position among that table's trees.

@@ -152,6 +152,11 @@ impl Store {
         self.disk_tables().any(|table| table.indexed_rows(&self.catalog).is_some())
     }
 
+    /// Returns whether some disk rows or index entries are known to be unreadable.
+    pub fn has_corrupt_file(&self) -> bool {
+        self.disk_tables().any(|table| table.metadata.trees().any(|tree| tree.has_corrupt_file()))
+    }
+
     /// Returns whether a flush has work to do even without new writes.
     pub fn needs_maintenance(&self) -> bool {
         self.has_unbuilt_indexes() || self.disk_tables().any(DiskTable::needs_conversion)

@@ -129,6 +129,10 @@ impl DiskTree for Tree {
         Box::new(Cursor { disk: &self.disk, entries: Box::new(scan.direction.apply(entries)) })
     }
 
+    fn has_corrupt_file(&self) -> bool {
+        lock(&self.disk.0).fails_reads
+    }
+
     fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool {
         lock(&self.disk.0).probes += 1;
 
