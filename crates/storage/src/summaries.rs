@@ -5,8 +5,8 @@
 //! totals, summaries cannot be added up, so all partitions of a timeline share one.
 //!
 //! The cache is neither logged nor stored in snapshots. The summary of a very large window is built in steps,
-//! and reads return nothing until it is complete. Events that are too late to slide such a window get a second
-//! one, so that they cannot take it away from current events.
+//! and reads return nothing until it is complete. Events that are too late to slide such a window get a
+//! second one, so that they cannot take it away from current events.
 
 use crate::{
     Timeline, key,

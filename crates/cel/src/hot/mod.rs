@@ -266,8 +266,8 @@ impl Query {
         scan.finish()
     }
 
-    /// Evaluates `first` or `last`, given the timestamp of the selected row. Only the store knows the order of
-    /// the rows that share it.
+    /// Evaluates `first` or `last`, given the timestamp of the selected row. Only the store knows the order
+    /// of the rows that share it.
     fn select_at<'a>(
         &self,
         scope: &Scope<'a>,

@@ -102,7 +102,8 @@ fn flooded(rules: &str, rows: i64) -> Database {
             label VARCHAR(8));
         PARTITION TABLE spends ON COLUMN wallet_id;
         CREATE INDEX of_wallet ON spends (wallet_id, at);
-        CREATE STREAM alerts PARTITION ON COLUMN wallet_id (wallet_id BIGINT NOT NULL, reasons VARCHAR(1024));";
+        CREATE STREAM alerts PARTITION ON COLUMN wallet_id (wallet_id BIGINT NOT NULL,
+            reasons VARCHAR(1024));";
     let policy = format!(
         "policy = 'spends'\nscan_limit = 100\nentities = {{ wallet = 'wallet_id' }}
          event = {{ table = 'spends', time = 'at', id = 'id', label = 'label', alert_if_late = true }}

@@ -4,7 +4,7 @@
 //! carries the segments over to the next version. All table caches share one budget, which is enforced by
 //! the clock algorithm.
 
-use super::{format::Position, segment::Segment};
+use super::{format::Position, row_search::TieFilters, segment::Segment};
 use crate::id_table::bytes_hash;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -137,6 +137,7 @@ impl SegmentCache {
 pub(super) struct TableCache {
     pub(super) shared: Arc<SegmentCache>,
     segments: Mutex<Segments>,
+    pub(super) tie_filters: Mutex<TieFilters>,
 }
 
 /// The segments of one key in time order. They do not overlap.
@@ -171,7 +172,11 @@ impl Segments {
 impl TableCache {
     /// Creates a cache. Only a history table has segments, and takes a share of the capacity.
     pub(super) fn new(shared: &Arc<SegmentCache>, is_history: bool) -> Arc<TableCache> {
-        let table = Arc::new(TableCache { shared: shared.clone(), segments: Mutex::default() });
+        let table = Arc::new(TableCache {
+            shared: shared.clone(),
+            segments: Mutex::default(),
+            tie_filters: Mutex::default(),
+        });
 
         if is_history {
             let mut tables = lock(&shared.tables);

@@ -143,17 +143,18 @@ impl DiskRows {
         self.table.get(key, |locator| self.tombstones.hides(locator))
     }
 
-    /// Iterates over the parts of a key's rows at `time_us`, last first. A part consists of its segment, or
-    /// `None` if it is resident, and its last position.
-    fn parts_at<'a>(
+    /// Iterates over a key's rows at `positions`, which have one timestamp, in parts and last first. A part
+    /// consists of its segment, or `None` if it is resident, and its last position.
+    pub(super) fn parts_at<'a>(
         &'a self,
         key: &'a [u8],
-        time_us: i64,
+        positions: RangeInclusive<Position>,
     ) -> impl Iterator<Item = (Option<Arc<Segment>>, Position)> {
-        let mut next = Some(Position::last(time_us));
+        let time_us = positions.end().time_us;
+        let mut next = Some(*positions.end());
 
         std::iter::from_fn(move || {
-            let last = next.filter(|next| next.time_us == time_us)?;
+            let last = next.filter(|next| positions.contains(next))?;
             let segment = (!self.table.resident().covers(time_us)).then(|| self.segment_for_write(key, last));
             next = segment.as_ref().and_then(|segment| segment.from.offset(-1));
             Some((segment, last))
@@ -165,7 +166,7 @@ impl DiskRows {
         segment.map_or_else(|| self.table.resident().rows_of(key), Segment::rows)
     }
 
-    fn key_and_time(&self, row: RowRef<'_>) -> (Vec<u8>, i64) {
+    pub(super) fn key_and_time(&self, row: RowRef<'_>) -> (Vec<u8>, i64) {
         let timestamp = self.table.history_timestamp().expect("the table is a history");
         (key::of_row(row, &self.table.clustering[..1]), timestamp.read(row.fixed))
     }
@@ -193,17 +194,6 @@ impl DiskRows {
             .unwrap_or_else(|_| self.table.read_segment_at(key, position))
     }
 
-    /// Returns the locator of the last live history row that equals `row`.
-    pub(crate) fn locate_equal(&self, row: RowRef<'_>) -> Option<Key> {
-        let (key, time_us) = self.key_and_time(row);
-
-        self.parts_at(&key, time_us).find_map(|(segment, last)| {
-            let rows = self.rows_in(segment.as_deref(), &key).through(last).since(time_us);
-            let equal = (rows.first..rows.end).rev().filter(|index| rows.block.row(*index) == row);
-            equal.map(|index| rows.locator(index)).find(|locator| !self.tombstones.hides(locator))
-        })
-    }
-
     /// Iterates over the live history rows with the same key and timestamp as `row`, last first. Pins the
     /// rows that it passes.
     pub(crate) fn rows_at_same_time<'a>(
@@ -213,11 +203,13 @@ impl DiskRows {
         let (key, time_us) = self.key_and_time(row);
         let key: &[u8] = self.pinned_keys.push(key.into()).1;
 
-        self.parts_at(key, time_us).flat_map(move |(segment, last)| {
-            let segment = segment.map(|segment| &**self.pinned_segments.push(segment).1);
-            let rows = self.rows_in(segment, key).through(last).since(time_us);
-            rows.live(&self.tombstones).rev().map(move |index| rows.block.row(index))
-        })
+        self.parts_at(key, Position::first(time_us)..=Position::last(time_us)).flat_map(
+            move |(segment, last)| {
+                let segment = segment.map(|segment| &**self.pinned_segments.push(segment).1);
+                let rows = self.rows_in(segment, key).through(last).since(time_us);
+                rows.live(&self.tombstones).rev().map(move |index| rows.block.row(index))
+            },
+        )
     }
 
     /// Streams the rows whose locators are in `range`.

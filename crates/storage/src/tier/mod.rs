@@ -29,6 +29,7 @@ mod read_ahead;
 mod read_limit;
 mod reader;
 mod resident;
+mod row_search;
 mod segment;
 mod span_snapshot;
 mod table_writer;

@@ -227,6 +227,29 @@ fn bulk_deletes_read_segments_and_later_reads_skip_them() {
 }
 
 #[test]
+fn deletes_read_the_rows_of_a_crowded_timestamp_only_once() {
+    const ROWS: i64 = 20_000;
+
+    let (mut store, mut flusher) = spilled_events(1);
+    flusher.cache.set_capacity(1 << 20);
+    let text = "x".repeat(100);
+    for number in 0..ROWS {
+        store.insert(EVENTS, row(&store, "a", 5, number, &format!("{text}{number}")).as_ref()).unwrap();
+    }
+    flusher.evict(&mut store);
+
+    let reads = flusher.disk.reads();
+    for number in (0..ROWS).step_by(1000) {
+        let row = row(&store, "a", 5, number, &format!("{text}{number}"));
+        assert!(store.delete_equal(EVENTS, row.as_ref()).unwrap());
+        assert!(!store.delete_equal(EVENTS, row.as_ref()).unwrap());
+    }
+
+    assert!(flusher.disk.reads() - reads < 2 * ROWS as u64);
+    assert!(flusher.cache.stats().bytes <= 1 << 20);
+}
+
+#[test]
 fn cached_rows_are_compact() {
     let (store, flusher) = spilled_events(5);
     for number in 0..5 {
