@@ -5,6 +5,7 @@ use crate::{
     distribution::Span,
     files::corrupt,
     filter::Probe,
+    is_corruption,
     run::{Part, Run},
     table::Pointer,
 };
@@ -223,7 +224,7 @@ impl DiskCursor for Cursor {
             return Err(error.clone());
         }
 
-        while self.merge.advance().map_err(|error| self.error.insert(DiskError(error.to_string())).clone())? {
+        while self.merge.advance().map_err(|error| self.error.insert(with_remedy(&error)).clone())? {
             if self.merge.entry().value.is_some() {
                 let Change { key, value, .. } = self.merge.entry();
                 return Ok(value.map(|value| (key, value)));
@@ -231,6 +232,11 @@ impl DiskCursor for Cursor {
         }
         Ok(None)
     }
+}
+
+fn with_remedy(error: &io::Error) -> DiskError {
+    let remedy = if is_corruption(error) { "; `tollgate status` shows the remedy" } else { "" };
+    DiskError(format!("{error}{remedy}"))
 }
 
 /// A cursor without entries, which needs no allocation.

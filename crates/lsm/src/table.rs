@@ -237,14 +237,23 @@ impl Table {
 }
 
 impl Engine {
+    fn tables_of(&self, file: DataFile) -> impl Iterator<Item = Arc<Table>> {
+        let tables: Vec<_> = self.tables.lock().iter().filter_map(Weak::upgrade).collect();
+        tables.into_iter().filter(move |table| table.file.entry == file)
+    }
+
+    /// Returns the latest time in a file that is in use. Any later cutoff drops the file.
+    pub fn last_time(&self, file: DataFile) -> Option<i64> {
+        self.tables_of(file).next().map(|table| table.footer.times.last)
+    }
+
     /// Records the result of verifying a whole file. Compaction avoids it while it is corrupt.
     pub fn set_corrupt(&self, partition: u32, file: DataFile, is_corrupt: bool) {
         if is_corrupt {
             self.files.report_corrupt(partition, file);
         }
 
-        let tables: Vec<_> = self.tables.lock().iter().filter_map(Weak::upgrade).collect();
-        for table in tables.iter().filter(|table| table.file.entry == file) {
+        for table in self.tables_of(file) {
             table.file.is_corrupt.store(is_corrupt, Relaxed);
             self.descriptors.remove(&file.id);
         }

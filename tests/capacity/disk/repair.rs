@@ -172,7 +172,7 @@ fn standalone_node_starts_without_a_lost_file_until_it_expires() {
         fs::remove_file(path).unwrap();
     }
     server.restart();
-    server.wait_for_log("is corrupt or missing");
+    server.wait_for_log("whose rows are over 48 h old, is corrupt or missing");
     assert_ne!(server.http_sql("SELECT text FROM notes").status, 200);
 
     sql(&server, "INSERT INTO notes VALUES (0, NOW, 'new')");

@@ -254,9 +254,10 @@ impl Scrubber {
 
         let mut problems = Vec::new();
         let mut integrity = Integrity::Intact;
-        if let Some(&(partition, id)) = state.files.keys().next() {
-            problems
-                .push(format!("data file {} is corrupt or missing", data_file_name(partition.into(), id)));
+        if let Some((&(partition, id), &file)) = state.files.first_key_value() {
+            let name = data_file_name(partition.into(), id);
+            let age = tier.engine.last_time(file).and_then(describe_age).unwrap_or_default();
+            problems.push(format!("data file {name}{age} is corrupt or missing"));
             integrity = Integrity::Corrupt;
         }
         if let Some(partition) = failed.first() {
@@ -309,11 +310,22 @@ impl Scrubber {
             "this node repairs itself from another member. Check the disk, and restore a backup if no member \
              has an intact copy"
         } else {
-            "calls that need its rows fail until they expire. If their table has a materialized view, they \
-             expire only after you drop the view. Check the disk, and to recover the rows, restore a backup \
-             (see docs/concepts/storage-tiers.md)"
+            "calls that need the file fail, which can include most decisions if it holds event IDs. Check the \
+             disk, and restore a backup with `tollgate restore`. To go on without the rows instead, drop any \
+             materialized views of their table and shorten its TTL until they have expired (see \
+             docs/concepts/storage-tiers.md)"
         }
     }
+}
+
+/// Describes the TTL at which a file expires. Returns `None` unless `last_time` is a past timestamp.
+fn describe_age(last_time: i64) -> Option<String> {
+    /// A time in 2001. Smaller values come from integer columns in other units.
+    const TIMESTAMP_MIN_US: i64 = 1_000_000_000_000_000;
+    const HOUR_US: i64 = 3_600_000_000;
+
+    let hours = clock::wall_us().saturating_sub(last_time) / HOUR_US;
+    (last_time >= TIMESTAMP_MIN_US && hours > 0).then(|| format!(", whose rows are over {hours} h old,"))
 }
 
 /// A sequential reader that observes the scrub's rate limit.
