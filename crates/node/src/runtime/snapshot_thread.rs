@@ -182,7 +182,7 @@ impl SnapshotThread {
         // The schema change at startup needs the cache capacity, and can precede the first measurement.
         *source.board.disk_tier.lock() = tier.stats();
 
-        let (compactor, compaction_thread) = compactor::start(tier.clone())?;
+        let (compactor, compaction_thread) = compactor::start(tier.clone(), &source.config.data_dir)?;
         let scrub_thread = scrub::start(&source, files.directory.clone(), sender.clone(), stop.clone())?;
         source.backpressure.snapshot_thread.get_or_init(|| sender.clone());
 

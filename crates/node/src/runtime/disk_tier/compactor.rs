@@ -6,8 +6,8 @@ use anyhow::Result;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
-    path::PathBuf,
+    fs, io,
+    path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering::Relaxed},
     thread::JoinHandle,
     time::{Duration, Instant},
@@ -21,9 +21,41 @@ use tollgate_sys::clock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a tree is left alone after its compaction has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Interval between purges of the expired rows that share a file with others. It follows the wall clock, so
-/// that restarts do not postpone it.
+/// Interval between purges of the expired rows that share a file with others.
 const EXPIRED_PURGE_INTERVAL_US: i64 = 7 * 24 * 3_600 * 1_000_000;
+
+/// Delay before a failed purge of expired rows is retried.
+const EXPIRED_PURGE_RETRY_US: i64 = 3_600 * 1_000_000;
+
+/// The schedule of the purge of expired rows. It is stored, so that a purge that falls into an outage or is
+/// interrupted runs after the restart.
+struct PurgeSchedule {
+    file: PathBuf,
+    due_us: Option<i64>,
+}
+
+impl PurgeSchedule {
+    fn load(data_dir: &Path) -> PurgeSchedule {
+        let file = data_dir.join("next-purge");
+        let due_us = fs::read_to_string(&file).ok().map(|text| text.parse().unwrap_or(0));
+        PurgeSchedule { file, due_us }
+    }
+
+    fn run_if_due(&mut self, now_us: i64, purge: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if let Some(due_us) = self.due_us {
+            // A time far ahead comes from a wrong clock.
+            if (now_us + 1..now_us + 2 * EXPIRED_PURGE_INTERVAL_US).contains(&due_us) {
+                return Ok(());
+            }
+
+            self.due_us = Some(now_us + EXPIRED_PURGE_RETRY_US);
+            purge()?;
+        }
+
+        let due_us = self.due_us.insert(now_us + EXPIRED_PURGE_INTERVAL_US);
+        fs::write(&self.file, due_us.to_string())
+    }
+}
 
 /// A request to the compaction thread, which exits when the sender is dropped.
 pub(in crate::runtime) enum Request {
@@ -35,10 +67,15 @@ pub(in crate::runtime) enum Request {
 }
 
 /// Starts the thread.
-pub(in crate::runtime) fn start(tier: Arc<DiskTier>) -> Result<(Sender<Request>, JoinHandle<()>)> {
+pub(in crate::runtime) fn start(
+    tier: Arc<DiskTier>,
+    data_dir: &Path,
+) -> Result<(Sender<Request>, JoinHandle<()>)> {
     let (sender, requests) = unbounded();
+    let schedule = PurgeSchedule::load(data_dir);
     let thread = spawn("compaction", move || {
-        Compactor { tier: &tier, failed: BTreeMap::new(), balanced_at: clock::now() }.run(&requests);
+        Compactor { tier: &tier, failed: BTreeMap::new(), balanced_at: clock::now() }
+            .run(&requests, schedule);
         Ok(())
     })?;
     Ok((sender, thread))
@@ -52,8 +89,7 @@ struct Compactor<'a> {
 }
 
 impl Compactor<'_> {
-    fn run(&mut self, requests: &Receiver<Request>) {
-        let mut period = clock::wall_us() / EXPIRED_PURGE_INTERVAL_US;
+    fn run(&mut self, requests: &Receiver<Request>, mut schedule: PurgeSchedule) {
         let mut is_busy = false;
 
         loop {
@@ -66,9 +102,8 @@ impl Compactor<'_> {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
 
-            let previous = std::mem::replace(&mut period, clock::wall_us() / EXPIRED_PURGE_INTERVAL_US);
-            if previous != period
-                && let Err(error) = self.purge(Purge::Expired)
+            if !self.tier.trees().is_empty()
+                && let Err(error) = schedule.run_if_due(clock::wall_us(), || self.purge(Purge::Expired))
             {
                 tracing::warn!("cannot purge expired rows from the data files: {error}");
             }
@@ -128,5 +163,37 @@ impl Compactor<'_> {
             })?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether a purge starts at `hour`.
+    fn purges(schedule: &mut PurgeSchedule, hour: i64, outcome: io::Result<()>) -> bool {
+        let mut has_run = false;
+        let _ = schedule.run_if_due(hour * 3_600_000_000, || {
+            has_run = true;
+            outcome
+        });
+        has_run
+    }
+
+    #[test]
+    fn weekly_purge_survives_outages_failures_and_a_wrong_clock() {
+        let directory = tempfile::tempdir().unwrap();
+        let restart = || PurgeSchedule::load(directory.path());
+        for (hour, is_due) in
+            [(0, false), (167, false), (200, true), (201, false), (9_000, true), (202, true)]
+        {
+            assert_eq!(purges(&mut restart(), hour, Ok(())), is_due, "hour {hour}");
+        }
+
+        let mut schedule = restart();
+        for (hour, is_due) in [(400, true), (400, false), (401, true)] {
+            assert_eq!(purges(&mut schedule, hour, Err(io::ErrorKind::StorageFull.into())), is_due);
+        }
+        assert!(purges(&mut restart(), 401, Ok(())));
     }
 }
