@@ -24,6 +24,7 @@ pub mod ranking;
 mod replay;
 pub mod report;
 pub mod results;
+pub mod schedule;
 mod scope;
 mod scores;
 mod spill;

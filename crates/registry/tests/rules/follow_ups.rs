@@ -57,15 +57,17 @@ fn resumed_run_evaluates_each_entity_once() {
 
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
     let mut run = |period_us, steps_max| {
-        let steps = schedules::steps(
+        let scratch: std::rc::Rc<dyn tollgate_analysis::Scratch> = super::operations::small_scratch();
+        let turns = tollgate_analysis::schedule::Turns::read(
             &nightly,
-            schedules::entity_keys(&nightly, &database.read_snapshots(), &mut || ()).unwrap(),
-            10,
+            &database.read_snapshots(),
+            &scratch,
+            &mut || (),
         )
         .unwrap();
 
         let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
-        steps.into_iter().take(steps_max).map(|keys| database.call_system(&step(keys)).unwrap()).sum::<u64>()
+        turns.batches(10).take(steps_max).map(|keys| database.call_system(&step(keys)).unwrap()).sum::<u64>()
     };
     assert_eq!([run(0, 2), run(0, 5), run(0, 5), run(DAY_US, 5)], [20, 30, 0, 50]);
 }

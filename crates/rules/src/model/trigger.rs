@@ -167,7 +167,7 @@ impl Schedule {
 
     /// Returns an entity's *turn*: a timestamp within the period, derived from its key. A run processes
     /// entities in this order, so one timestamp records its progress.
-    pub(crate) fn turn_us(&self, period_us: i64, key: &str) -> i64 {
+    pub fn turn_us(&self, period_us: i64, key: &str) -> i64 {
         debug_assert!(self.every_us > 0, "a schedule has a positive period");
         period_us + (u128::from_be_bytes(decision_id("", key)) % self.every_us as u128) as i64
     }

@@ -104,6 +104,9 @@ impl EventLabel {
     }
 }
 
+/// The number of a key's newest rows that are searched for an event whose timestamp has been updated.
+const MOVED_ROWS_MAX: usize = 2_000;
+
 /// The maximum number of records in an event's label log.
 const LOG_RECORDS_MAX: usize = 64;
 
@@ -569,11 +572,18 @@ pub fn event_row(
     let has_id =
         |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
 
-    match find_row(event_table, store, &decision.event, Some(decision.at_us), has_id)? {
-        // An UPDATE may have changed the row's timestamp.
-        None if id.is_some() => find_row(event_table, store, &decision.event, None, has_id),
-        found => Ok(found),
+    let found = find_row(event_table, store, &decision.event, Some(decision.at_us), has_id)?;
+    if found.is_some() || id.is_none() {
+        return Ok(found);
     }
+
+    // An UPDATE may have changed the row's timestamp. More often, the row has expired or was deleted.
+    let mut rows_left = MOVED_ROWS_MAX;
+    let last = find_row(event_table, store, &decision.event, None, |row| {
+        rows_left -= 1;
+        rows_left == 0 || has_id(row)
+    })?;
+    Ok(last.filter(|row| has_id(row.as_ref())))
 }
 
 /// Returns the newest wanted row that has the primary key of `event`, or else its partitioning key and the

@@ -537,6 +537,8 @@ pub(crate) fn appeals(
     Ok(PendingAppeals { entries })
 }
 
+/// The number of a holder's latest entries that are checked for a reused idempotency key.
+const REUSE_CHECK_ROWS: usize = 1_000;
 const HALF_ID: usize = size_of::<DecisionId>() / 2;
 
 pub(crate) fn add_points(
@@ -555,17 +557,16 @@ pub(crate) fn add_points(
         });
 
         if let Some(id) = id {
-            let mut existing =
-                ledger.history(tx.store(), holder).map(|row| id_of(TollgateLedgersRef::from(row.row()).id()));
-            match existing.find(|other| other.starts_with(&id[..HALF_ID])) {
-                Some(other) if other == id => return Ok(()),
-                Some(_) => {
-                    return Err(Abort::user(
-                        "the Idempotency-Key was already used with different points, duration or reason; \
-                         use a new key",
-                    ));
-                }
-                None => {}
+            if tx.read().tollgate_ledgers().get(&id).is_some() {
+                return Ok(());
+            }
+
+            let mut latest = ledger.history(tx.store(), holder).take(REUSE_CHECK_ROWS);
+            if latest.any(|row| TollgateLedgersRef::from(row.row()).id().starts_with(&id[..HALF_ID])) {
+                return Err(Abort::user(
+                    "the Idempotency-Key was already used with different points, duration or reason; use a \
+                     new key",
+                ));
             }
         }
 

@@ -2,7 +2,10 @@
 //! system table and can change without a deployment. Deploying a pack creates any missing lists that it
 //! declares.
 
-use super::{shared_lists, system_tables::Partitions};
+use super::{
+    shared_lists,
+    system_tables::{IndexKey, Partitions},
+};
 use crate::{
     formats::tokens::{INVALID_NUMBER, TokenKey},
     model::{DecisionId, LIST_MARKER, ListUse, Policies, hex, parse_id},
@@ -328,10 +331,15 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
 }
 
 fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
-    let read = tx.read();
-    let markers = read.tollgate_lists().scan().filter(|row| row.entry() == LIST_MARKER);
-    let mut names: Vec<String> = markers.map(|row| row.list().to_string()).collect();
-    names.sort_unstable();
+    let table = tx.tables()[usize::from(TollgateLists::ID)];
+    let first = |from: Bound<&[u8]>| {
+        let row = tx.store().index_range(table, BY_LIST_AND_ENTRY, from, Bound::Unbounded).next()?;
+        Some(TollgateListsRef::from(row).list().to_string())
+    };
+
+    // Skip from list to list, because each can have millions of entries.
+    let next = |name: &String| first(Bound::Excluded(&IndexKey::new(name).into_bytes()));
+    let names = std::iter::successors(first(Bound::Unbounded), next).collect();
     Ok(names)
 }
 

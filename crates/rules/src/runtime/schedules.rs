@@ -22,7 +22,7 @@ system_call! {
         policy: PolicyName,
         period_us: i64,
         keys: Vec<String>,
-        /// Whether the scheduler started the run, in which case `keys` is one batch from [`steps`] and
+        /// Whether the scheduler started the run, in which case `keys` is one batch in turn order and
         /// progress is recorded. A manual run evaluates all of `keys`.
         is_due: bool,
     }
@@ -38,24 +38,40 @@ system_call! {
     }
 }
 
-/// Returns the keys of all entities that have a row, or that have events or ledger entries that the rules
-/// read. `snapshots` must use the policy's catalog. `pause` is called for each row.
+/// Collects the distinct keys of [`visit_entity_keys`] in memory, for a small database.
 pub fn entity_keys(
     policy: &Policy,
     snapshots: &[ReadSnapshot],
     pause: &mut dyn FnMut(),
 ) -> Result<Vec<String>, Abort> {
+    let mut keys = FxHashSet::default();
+    visit_entity_keys(policy, snapshots, pause, &mut |key| {
+        keys.insert(key.to_string());
+    })?;
+    Ok(Vec::from_iter(keys))
+}
+
+/// Visits the key of each entity row, and of each event or ledger entry that the rules read. `snapshots` must
+/// use the policy's catalog. `pause` is called for each row.
+pub fn visit_entity_keys(
+    policy: &Policy,
+    snapshots: &[ReadSnapshot],
+    pause: &mut dyn FnMut(),
+    visit: &mut dyn FnMut(&str),
+) -> Result<(), Abort> {
     require_schedule(policy)?;
+
     let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
     let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();
 
-    let mut keys = FxHashSet::default();
     for (snapshot, &id) in snapshots.iter().flat_map(|snapshot| tables.iter().map(move |id| (snapshot, id))) {
         let table = snapshot.catalog().table(id);
         let column = table.column(&policy.event.names[0]).expect("the table has the entity's key column");
         for row in snapshot.stream_rows(id) {
             pause();
-            keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
+            if let Some(key) = text_of(&column_value(table, row.row(), column)) {
+                visit(&key);
+            }
         }
     }
 
@@ -66,36 +82,16 @@ pub fn entity_keys(
             pause();
             let entry = TollgateLedgersRef::from(row.row());
             if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {
-                keys.insert(entry.holder().to_string());
+                visit(entry.holder());
             }
         }
     }
 
-    Ok(keys.into_iter().collect())
+    Ok(())
 }
 
-/// Sorts the keys into processing order and splits them into batches of about `size`. Keys with the same
-/// `Schedule::turn_us` stay in one batch.
-pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
-    let schedule = require_schedule(policy)?;
-    let mut turns: Vec<_> = keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)).collect();
-    turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
-
-    // Progress is recorded as a turn. If a turn were split, its second batch would be skipped as done.
-    let mut steps = Vec::<Vec<String>>::new();
-    let mut last_us = None;
-    for (turn_us, key) in turns {
-        match steps.last_mut() {
-            Some(step) if step.len() < size || last_us == Some(turn_us) => step.push(key),
-            _ => steps.push(vec![key]),
-        }
-        last_us = Some(turn_us);
-    }
-
-    Ok(steps)
-}
-
-fn require_schedule(policy: &Policy) -> Result<&Schedule, Abort> {
+/// Returns the policy's schedule, or an error if it has none.
+pub fn require_schedule(policy: &Policy) -> Result<&Schedule, Abort> {
     let error =
         || Abort::user(format!("{} is not a scheduled policy: it does not set `every`", policy.id.full_name));
     policy.trigger.schedule.as_ref().ok_or_else(error)

@@ -24,6 +24,7 @@ use tollgate_analysis::{
     changes::{Baseline, ChangeLog},
     narrow, report,
     results::{BacktestResult, PackReport},
+    schedule::Turns,
 };
 use tollgate_node::{
     calls::{models, system},
@@ -32,10 +33,7 @@ use tollgate_node::{
 };
 use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
-use tollgate_rules::{
-    PolicyName,
-    runtime::schedules::{self, ScheduleStep},
-};
+use tollgate_rules::{PolicyName, runtime::schedules::ScheduleStep};
 use tollgate_schema::catalog::PackDef;
 use tollgate_storage::{
     ReadSnapshot,
@@ -347,13 +345,13 @@ impl Job {
         let policy = registry.policies().find(name)?;
         narrow(&mut views, &policy.id.pack, &[(registry.catalog(), registry.policies())]);
 
-        let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
+        let turns = Turns::read(policy, &views, &self.scratch(), &mut || self.throttle.step())?;
         drop(views);
 
-        let entities = keys.len();
+        let entities = turns.count();
         let mut changed = 0;
         self.begin("judging", Some(entities as u64));
-        for keys in schedules::steps(policy, keys, BATCH_SIZE)? {
+        for keys in turns.batches(BATCH_SIZE) {
             let count = keys.len();
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
             for _ in 0..count {
