@@ -329,6 +329,15 @@ CREATE TABLE TOLLGATE_COMMENTS (
   PRIMARY KEY (SUBJECT, SERIAL)
 ) TIERED USING TTL 1 SECONDS ON COLUMN EXPIRES;
 CREATE INDEX TOLLGATE_COMMENTS_IN_ORDER ON TOLLGATE_COMMENTS (SUBJECT, SERIAL);
+CREATE INDEX TOLLGATE_COMMENTS_BY_TIME ON TOLLGATE_COMMENTS (KIND, AT);
+
+-- The word index of this partition's comments.
+CREATE TABLE TOLLGATE_COMMENT_WORDS (
+  WORD           BIGINT              NOT NULL,  -- a fingerprint
+  AT             TIMESTAMP           NOT NULL,  -- the time of the comment
+  PRIMARY KEY (WORD, AT)
+) TIERED USING TTL 401 DAYS ON COLUMN AT;
+CREATE INDEX TOLLGATE_COMMENT_WORDS_IN_ORDER ON TOLLGATE_COMMENT_WORDS (WORD, AT);
 
 -- The progress of the decision indexer in this partition. It has one row, and all times are decision times.
 CREATE TABLE TOLLGATE_INDEXER (
@@ -361,6 +370,29 @@ CREATE TABLE TOLLGATE_SEARCH_BLOCKS (
   PRIMARY KEY (HEIGHT, FROM_US)
 ) TIERED USING TTL 400 DAYS ON COLUMN TTL_BASE;
 CREATE INDEX TOLLGATE_SEARCH_BLOCKS_IN_ORDER ON TOLLGATE_SEARCH_BLOCKS (HEIGHT, FROM_US);
+
+-- The key index: fingerprints of the entity keys in this partition's decisions. It has the same TTL period.
+CREATE TABLE TOLLGATE_KEY_BLOCKS (
+  SHARD          BIGINT              NOT NULL,  -- -1 for the header of a block
+  FROM_US        BIGINT              NOT NULL,
+  TO_US          BIGINT              NOT NULL,  -- exclusive
+  TTL_BASE       TIMESTAMP           NOT NULL,  -- the latest among the decisions
+  CONTENT        VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (SHARD, FROM_US)
+) TIERED USING TTL 400 DAYS ON COLUMN TTL_BASE;
+CREATE INDEX TOLLGATE_KEY_BLOCKS_IN_ORDER ON TOLLGATE_KEY_BLOCKS (SHARD, FROM_US);
+
+-- The key block that this partition is filling. It has one row.
+CREATE TABLE TOLLGATE_KEY_INDEXER (
+  ID             INTEGER             NOT NULL,
+  COLUMNS_HASH   BIGINT              NOT NULL,  -- identifies the set of entity columns
+  FROM_US        BIGINT              NOT NULL,
+  TO_US          BIGINT              NOT NULL,
+  TTL_BASE       TIMESTAMP           NOT NULL,
+  HEADER         VARBINARY(1048576)  NOT NULL,
+  ENTRIES        VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (ID)
+);
 
 -- Decision totals per minute, hour and UTC day. The rows of all parts and partitions add up.
 CREATE TABLE TOLLGATE_TOTALS (

@@ -111,10 +111,12 @@ pub fn reconcile(catalog: &mut Catalog, event_tables: &BTreeSet<TableId>) {
         }
     }
 
-    // A search block covers the decisions of all event tables.
+    // An index block covers the decisions of all event tables.
     let longest_us = catalog.decision_tables(DecisionTable::Decisions).map(|id| period_of(catalog, id)).max();
-    if let Some((blocks, period_us)) = catalog.find("TOLLGATE_SEARCH_BLOCKS").zip(longest_us) {
-        set_period(catalog, blocks, period_us);
+    for name in ["TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_KEY_BLOCKS"] {
+        if let Some((blocks, period_us)) = catalog.find(name).zip(longest_us) {
+            set_period(catalog, blocks, period_us);
+        }
     }
 }
 

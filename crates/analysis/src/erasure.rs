@@ -10,7 +10,11 @@ use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use decisions::DecisionIds;
 use std::collections::{BTreeMap, BTreeSet};
-use tollgate_casework::{search::indexer, webhooks::payload::EventType};
+use tollgate_casework::{
+    comments::{self, CommentKind, words},
+    search::indexer,
+    webhooks::payload::EventType,
+};
 use tollgate_procedures::{
     abort::Abort,
     builtin::{
@@ -230,7 +234,7 @@ pub fn run(
         search.comments(pack, entity)?;
         search.decisions(&ids)?;
 
-        // The event rows come last, because they lead to the decisions if the erasure is interrupted.
+        // The event rows come last, because the totals need their labels when a decision is deleted.
         search.tables(pack, &columns)?;
         search.delete_batch()?;
         search.audit_log()?;
@@ -280,9 +284,7 @@ impl<'v> Search<'_, 'v> {
                     |_, reader| disk_rows_with_key(reader, table, &columns, &key),
                     |_, row| is_match(row),
                 )?;
-                for copy in catalog.copies_of(id) {
-                    self.copy(copy, table, &columns)?;
-                }
+
                 if table.is_stream() {
                     self.groups(id, &columns)?;
                 }
@@ -290,22 +292,6 @@ impl<'v> Search<'_, 'v> {
         }
 
         Ok(())
-    }
-
-    /// Searches an entity copy for rows that outlived their source, because each table expires at its own
-    /// pace. The other rows are deleted together with their source.
-    fn copy(&mut self, copy: TableId, source: &TableDef, columns: &[usize]) -> Result<(), Abort> {
-        let key = self.key.clone();
-        let table = self.snapshot.catalog().table(copy);
-        let columns =
-            Vec::from_iter(columns.iter().filter_map(|column| table.column(&source.columns[*column].name)));
-        let cutoff = table.ttl.as_ref().map_or(i64::MIN, |ttl| ttl.cutoff(self.now_us));
-
-        self.indexed_table(
-            copy,
-            |_, reader| Some(reader.prune(i64::MIN..=cutoff).disk_rows()),
-            |_, row| columns.iter().any(|column| is_key(&column_value(table, row, *column), &key)),
-        )
     }
 
     /// Searches the views over a stream, whose groups outlive the stream's rows.
@@ -470,14 +456,30 @@ impl<'v> Search<'_, 'v> {
     /// Searches for comments on the subject, and for those that mention it. A case is deleted with its last
     /// review, along with its comments.
     fn comments(&mut self, pack: &PackDef, entity: &str) -> Result<(), Abort> {
-        let subject = tollgate_casework::comments::entity_subject(entity, &self.key);
+        let subject = comments::entity_subject(entity, &self.key);
         let word = self.word.clone().filter(|word| word.len() >= WORD_BYTES_MIN);
-        self.table(self.snapshot.tables.table_id(TollgateComments::ID), |row| {
-            let row = TollgateCommentsRef::from(row);
-            let is_comment = row.kind() == tollgate_casework::comments::CommentKind::Comment as i8;
-            let is_in_scope = is_comment && (row.pack().is_empty() || row.pack() == pack.name);
-            row.subject() == subject || is_in_scope && mentions(Some(row.body()), word.as_deref())
-        })
+        let snapshot = self.snapshot;
+        let now_us = self.now_us;
+        let subject = subject.as_str();
+
+        self.indexed_table(
+            snapshot.tables.table_id(TollgateComments::ID),
+            |partition, reader| {
+                let own = reader.disk_lookup(0)?(&encode(subject.as_bytes()));
+                let Some(word) = &word else { return Some(own) };
+
+                let view = &snapshot.snapshots[usize::from(partition)];
+                let others = words::candidates(view, &snapshot.tables, word, now_us)?
+                    .filter(move |row| TollgateCommentsRef::from(row.row()).subject() != subject);
+                Some(Box::new(own.chain(others)))
+            },
+            |_, row| {
+                let row = TollgateCommentsRef::from(row);
+                let is_comment = row.kind() == CommentKind::Comment as i8;
+                let is_in_scope = is_comment && (row.pack().is_empty() || row.pack() == pack.name);
+                row.subject() == subject || is_in_scope && mentions(Some(row.body()), word.as_deref())
+            },
+        )
     }
 
     /// Counts matching audit events. They cannot be deleted, because the audit log is a hash chain.
@@ -615,7 +617,7 @@ fn reported_name(table: &TableDef) -> Option<&str> {
     match table.decision_table() {
         Some(DecisionTable::ReviewTimes) => Some("TOLLGATE_REVIEWS"),
         Some(kind) => Some(kind.name()),
-        None if table.copy_source().is_some() || table.name == "TOLLGATE_ACTIVE_LEDGERS" => None,
+        None if table.name == "TOLLGATE_ACTIVE_LEDGERS" => None,
         None => Some(&table.name),
     }
 }
@@ -672,6 +674,11 @@ fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), 
                     &mut tables.tx(store, now_us),
                     &id_of(DecisionRow(row).id()),
                 )?;
+            }
+
+            if matched.table == tables.table_id(TollgateComments::ID) {
+                let comment = TollgateCommentsRef::from(row);
+                words::remove(&mut tables.tx(store, now_us), comment.at(), comment.body())?;
             }
 
             cases::before_delete(store, matched.table, [row], now_us)?;

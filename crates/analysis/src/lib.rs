@@ -63,6 +63,7 @@ use tollgate_storage::{
 
 /// The system procedures that import and erase data.
 pub const PROCEDURES: ProcedureFactory = ProcedureFactory {
+    has_indexer: false,
     fixed: Vec::new,
     for_policies: |policies, _event_readers| {
         vec![

@@ -3,7 +3,7 @@
 use crate::{HistorySnapshot, Period, backtest::tables_read, histories_read};
 use std::collections::BTreeSet;
 use tollgate_procedures::builtin::tables::TollgateRebases;
-use tollgate_rules::{Policies, Policy, runtime::orphans::Orphans};
+use tollgate_rules::{Policies, Policy, runtime::orphans};
 use tollgate_schema::{catalog::Catalog, decision_tables::TTL_BASE, row::Slot};
 use tollgate_storage::ReadSnapshot;
 
@@ -86,9 +86,8 @@ impl<'v> HistorySnapshot<'v> {
             }
 
             // Decisions are stored by their base time, which is later than the time of a backdated event.
-            let mut orphans =
-                self.snapshots.iter().map(|view| Orphans::read(view, &self.tables, &event.table_name));
-            let is_punctual = orphans.all(|orphans| orphans == Orphans::default());
+            let is_punctual =
+                !self.snapshots.iter().any(|view| orphans::may_exist(view, &self.tables, &event.table_name));
             let times = period.start..=if is_punctual { period.end } else { i64::MAX };
 
             if policies.iter().any(|other| other.event.table_name == event.table_name) {

@@ -1,5 +1,7 @@
 //! Comment threads on cases and entities. The thread of a case also records its activity.
 
+pub mod words;
+
 use crate::cases;
 use serde::{Deserialize, Serialize};
 use tollgate_procedures::{
@@ -184,7 +186,7 @@ impl Thread {
             expires: if self.pack.is_some() { NEVER_US } else { at + ENTITY_RETENTION_US },
         })?;
 
-        Ok(())
+        words::add(tx, kind as i8, at, body)
     }
 }
 
@@ -268,7 +270,9 @@ pub(crate) fn delete(
             )));
         }
 
+        let at = row.at();
+        let body = row.body().to_string();
         tx.tollgate_comments().delete(&thread.subject, call.id)?;
-        Ok(())
+        words::remove(tx, at, &body)
     })
 }

@@ -27,7 +27,7 @@ use tollgate_rules::{Policies, ProcedureFactory, event_reader::EventReaders, wit
 
 /// The system procedures of this crate.
 pub const PROCEDURES: ProcedureFactory =
-    ProcedureFactory { fixed: fixed_procedures, for_policies: policy_procedures };
+    ProcedureFactory { has_indexer: true, fixed: fixed_procedures, for_policies: policy_procedures };
 
 fn fixed_procedures() -> Vec<Procedure> {
     decisions::procedures().into_iter().chain(webhooks::procedures()).collect()

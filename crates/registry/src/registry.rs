@@ -548,6 +548,10 @@ impl Registry {
         self
     }
 
+    pub(crate) fn has_indexer(&self) -> bool {
+        self.factories.iter().any(|factory| factory.has_indexer)
+    }
+
     /// Loads the models of the recovered partition 0, so that no transaction has to parse them.
     pub fn with_models_of(self, store: &Store) -> Registry {
         Registry { models: crate::stored_models::load(store), ..self }

@@ -43,6 +43,8 @@ use topic_owners::TopicTransfer;
 pub struct SchemaChange {
     before: Arc<Catalog>,
     policies_before: Policies,
+    /// Whether the server runs the decision indexer.
+    has_indexer: bool,
     after: CompiledCatalog,
     /// `after`, in the form that the stores accept.
     next: NextCatalog,
@@ -284,6 +286,7 @@ impl SchemaChange {
         Ok(SchemaChange {
             before,
             policies_before,
+            has_indexer: registry.has_indexer(),
             after,
             next,
             declared,
@@ -441,6 +444,9 @@ impl Task for SchemaChange {
             retention::schedule_rebase(store, &self.before, &self.policies_before, &self.after.policies())?;
             orphans::record_schema_change(store, &self.before, self.now_us)?;
             orphans::record_policy_change(store, &self.policies_before, &self.after.policies(), self.now_us)?;
+            if self.has_indexer {
+                retention::start_watermark(store)?;
+            }
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }

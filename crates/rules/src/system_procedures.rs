@@ -15,6 +15,8 @@ use tollgate_schema::ring::Ring;
 /// the crate that defines them.
 #[derive(Clone, Copy)]
 pub struct ProcedureFactory {
+    /// Whether the procedures include the decision indexer, for which expiry must wait.
+    pub has_indexer: bool,
     /// Returns the procedures that are built once, and are available before the catalog is loaded.
     pub fixed: fn() -> Vec<Procedure>,
     /// Returns the procedures that are rebuilt whenever the catalog, and with it the policies, may change.

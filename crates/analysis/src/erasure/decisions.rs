@@ -1,36 +1,30 @@
 //! Finds and erases the subject's decisions.
 //!
-//! The decisions on disk are found through the subject's event rows. Only those that can be
-//! [orphans](tollgate_rules::runtime::orphans) are scanned.
+//! Those on disk are found through the [key index](keys).
 
-use super::{KeyColumns, Search, disk_rows_with_key, encode, is_key};
-use crate::{
-    Progress,
-    spill::{Sorted, Sorter, id_key},
-};
-use std::ops::Bound;
+use super::{KeyColumns, Search, encode, is_key};
+use crate::spill::{Sorted, Sorter, id_key};
+use std::collections::BTreeSet;
+use tollgate_casework::search::keys;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateRelabeled, TollgateTimers},
 };
 use tollgate_rules::{
     Policies, Policy,
-    model::{ColumnSource, DecisionId, EntityPath, EventTable, OutputField},
-    parse_id,
-    runtime::{orphans::Orphans, stored_decision::DecisionHeader, system_tables::id_of},
+    model::{DecisionId, EntityPath},
+    runtime::{stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::{
-    catalog::{PackDef, TableDef},
+    catalog::PackDef,
     decision_tables::{DecisionRow, DecisionTable},
-    record::column_value,
-    row::RowRef,
-    types::Type,
-    value::Value,
 };
-use tollgate_storage::{ReadSnapshot, key, tier::Direction};
+use tollgate_storage::RowCow;
 
-/// The position of the decision time in a table of decisions.
-const AT: usize = 1;
+/// The cost of reading a decision by its time, relative to that of scanning it.
+const LOOKUP_COST: u64 = 32;
+/// The number of lookups up to which a scan is never preferred.
+const LOOKUPS_MIN: u64 = 128;
 
 /// A set of decisions, keyed by ID and partition. The ID alone is ambiguous: two events with the same ID in
 /// different partitions produce two decisions with the same ID.
@@ -48,9 +42,6 @@ impl DecisionIds {
         })
     }
 }
-
-/// A callback that receives a decision, and returns whether it is about the subject.
-type Examine<'e> = &'e mut dyn FnMut(RowRef<'_>, &mut dyn Progress) -> Result<bool, Abort>;
 
 impl Search<'_, '_> {
     pub(super) fn find_decisions(
@@ -102,111 +93,38 @@ impl Search<'_, '_> {
             Ok(false)
         };
 
+        let hashes = BTreeSet::from_iter(active.iter().chain(&former).flat_map(|(policy, values)| {
+            values.iter().filter_map(|value| keys::column_hash(&policy.event, *value))
+        }));
+
         let mut found = Sorter::new(&snapshot.scratch);
-        for &table in snapshot.tables.decisions() {
-            let writers = policies.iter().filter(|policy| policy.sources.records.decisions == table);
-            let (own, foreign): (Vec<_>, Vec<_>) = writers.partition(|policy| policy.id.pack == pack.name);
-            let writer = own.into_iter().max_by_key(|policy| policy.event.uses_caller_time());
-
-            for (partition, view) in (0..).zip(snapshot.snapshots) {
-                let examine: Examine<'_> = &mut |row, progress| {
-                    progress.step()?;
-                    let is_match = is_match(table, DecisionRow(row))?;
-                    if is_match {
-                        found.insert(id_key(DecisionRow(row).id(), partition), &[]);
+        for (partition, view) in (0..).zip(snapshot.snapshots) {
+            for &table in snapshot.tables.decisions() {
+                let decisions = view.reader(table);
+                let mut candidates =
+                    keys::candidates(view, &snapshot.tables, &hashes, &key).flat_map(|times| {
+                        decisions.disk_range(0, &keys::encode(&[times.start]), &keys::encode(&[times.end]))
+                    });
+                let mut examine = |row: RowCow<'_>| -> Result<(), Abort> {
+                    let row = DecisionRow(row.row());
+                    if is_match(table, row)? {
+                        found.insert(id_key(row.id(), partition), &[]);
                     }
-                    Ok(is_match)
+                    self.progress.step()
                 };
 
-                let rows = match (writer, foreign.first()) {
-                    (None, Some(other)) if !self.has_edited_events(view, other) => continue,
-                    // In a shared table, an erasure by the other pack may have deleted the event rows.
-                    (Some(policy), None)
-                        if self.look_up_decisions(view, policy, &key_columns(policy), examine)? =>
-                    {
-                        view.reader(table).memory_rows()
-                    }
-                    _ => view.stream_rows(table),
-                };
-                for row in rows {
-                    examine(row.row(), self.progress)?;
+                decisions.memory_rows().try_for_each(&mut examine)?;
+
+                // A scan is faster if the subject has much of the table, or the index is being rebuilt.
+                let lookups_max = (decisions.estimated_disk_rows() / LOOKUP_COST).max(LOOKUPS_MIN);
+                candidates.by_ref().take(lookups_max as usize).try_for_each(&mut examine)?;
+                if candidates.next().is_some() {
+                    decisions.disk_rows().try_for_each(examine)?;
                 }
             }
         }
 
         Ok(DecisionIds(found.finish()))
-    }
-
-    /// Returns whether any decision is older than the last edit of the policy's event table.
-    fn has_edited_events(&self, view: &ReadSnapshot, policy: &Policy) -> bool {
-        Orphans::read(view, &self.snapshot.tables, &policy.event.table_name).edited_us.is_some_and(
-            |edited_us| {
-                let decisions = view.reader(policy.sources.records.decisions);
-                let mut earlier = decisions.index_range(
-                    0,
-                    Bound::Unbounded,
-                    Bound::Included(&encode_time(edited_us)),
-                    Direction::Forward,
-                );
-                earlier.next().is_some()
-            },
-        )
-    }
-
-    /// Examines the decisions on disk that may be about the subject, whose key is in one of the `columns` of
-    /// the policy's event table. Returns `false` if the caller must scan all decisions instead.
-    fn look_up_decisions(
-        &mut self,
-        view: &ReadSnapshot,
-        policy: &Policy,
-        columns: &[usize],
-        examine: Examine<'_>,
-    ) -> Result<bool, Abort> {
-        let event = &policy.event;
-        let table = view.catalog().table(event.table);
-        let decisions = view.reader(policy.sources.records.decisions);
-        let Some(decided_at) = decisions.disk_lookup(AT) else { return Ok(false) };
-        if table.is_stream() || self.has_edited_events(view, policy) {
-            return Ok(false);
-        }
-
-        let events = view.reader(event.table);
-        let on_disk =
-            disk_rows_with_key(events, table, columns, &self.key).unwrap_or_else(|| events.disk_rows());
-        for row in events.memory_rows().chain(on_disk) {
-            let row = row.row();
-            self.progress.step()?;
-            if !columns.iter().any(|column| is_key(&column_value(table, row, *column), &self.key)) {
-                continue;
-            }
-
-            if let Some(decision) = decision_id(event, table, row).and_then(|id| decisions.get(&encode(&id)))
-                && examine(decision.row(), self.progress)?
-            {
-                continue;
-            }
-
-            // The row has no decision, or one with another ID. An arrival time is also the decision time.
-            let Some(time) = event.column_of(event.time) else { return Ok(false) };
-            if event.uses_caller_time() {
-                return Ok(false);
-            }
-            let Value::Timestamp(at_us) = column_value(table, row, time) else { continue };
-            for decision in decided_at(&encode_time(at_us)) {
-                examine(decision.row(), self.progress)?;
-            }
-        }
-
-        // Even without backdated events, a row can expire slightly before its decision.
-        if let Some(ttl) = &table.ttl {
-            let Orphans { late_us, .. } = Orphans::read(view, &self.snapshot.tables, &table.name);
-            let last_us = (self.now_us - ttl.period_us).saturating_add(late_us.unwrap_or(0));
-            for decision in decisions.prune(i64::MIN..=last_us).disk_rows() {
-                examine(decision.row(), self.progress)?;
-            }
-        }
-
-        Ok(true)
     }
 
     /// Erases the decisions with their labels, timers and reviews. The decisions come last, because they are
@@ -241,22 +159,4 @@ impl Search<'_, '_> {
 
         Ok(())
     }
-}
-
-fn encode_time(time_us: i64) -> Vec<u8> {
-    let mut encoded = Vec::new();
-    key::push_integer(time_us, Type::Timestamp, &mut encoded);
-    encoded
-}
-
-/// Returns the ID of the decision on an event, if its row determines it.
-fn decision_id(event: &EventTable, table: &TableDef, row: RowRef<'_>) -> Option<DecisionId> {
-    let text = |source| {
-        let column = event.column_sources.iter().position(|known| *known == source)?;
-        let value = column_value(table, row, column);
-        (!value.is_null()).then(|| value.to_string())
-    };
-
-    let from_event = event.id.and_then(|id| text(ColumnSource::Value(id))).map(|id| event.decision_id(&id));
-    from_event.or_else(|| parse_id(&text(ColumnSource::Output(OutputField::Id))?))
 }

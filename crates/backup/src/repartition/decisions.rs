@@ -4,7 +4,7 @@
 use super::{Mover, homes::Homes};
 use anyhow::{Result, ensure};
 use std::{collections::BTreeSet, ops::Bound};
-use tollgate_casework::search::indexer;
+use tollgate_casework::{comments::words, search::indexer};
 use tollgate_procedures::builtin::tables::{
     TollgateActiveLedgers, TollgateComments, TollgateCommentsRef, TollgateLedgersRef,
 };
@@ -122,17 +122,26 @@ impl Mover<'_> {
             let subject = IndexKey::new(case.subject()).into_bytes();
             let thread = Bound::Included(&*subject);
             for row in store.reader(comments).index_range(0, thread, thread, Direction::Forward) {
-                mover.insert(target, comments, row.row())?;
+                mover.comment(&tables, target, row.row())?;
             }
             Ok(())
         })?;
 
-        self.each_row("TOLLGATE_COMMENTS", |mover, table, _, row| {
-            match TollgateCommentsRef::from(row).pack() {
-                "" => mover.insert(0, table, row),
-                _ => Ok(()),
-            }
+        self.each_row("TOLLGATE_COMMENTS", |mover, _, _, row| match TollgateCommentsRef::from(row).pack() {
+            "" => mover.comment(&tables, 0, row),
+            _ => Ok(()),
         })
+    }
+
+    fn comment(&mut self, tables: &SystemTables, target: usize, row: RowRef<'_>) -> Result<()> {
+        let comment = TollgateCommentsRef::from(row);
+        words::add(
+            &mut tables.tx(&mut self.targets[target], 0),
+            comment.kind(),
+            comment.at(),
+            comment.body(),
+        )?;
+        self.insert(target, tables.table_id(TollgateComments::ID), row)
     }
 
     /// Carries the decision totals over. The server rebuilds the search index.

@@ -206,11 +206,16 @@ impl Mover<'_> {
                 ring.partition_of_bytes(TollgateGroupsRef::from(row).group_id().as_bytes()).into()
             }),
             // Cases move with their decisions.
-            "TOLLGATE_CASES" | "TOLLGATE_CASE_COUNTS" | "TOLLGATE_COMMENTS" => Ok(()),
-            // See `Mover::totals`.
-            "TOLLGATE_INDEXER" | "TOLLGATE_RELABELED" | "TOLLGATE_SEARCH_BLOCKS" | "TOLLGATE_TOTALS" => {
+            "TOLLGATE_CASES" | "TOLLGATE_CASE_COUNTS" | "TOLLGATE_COMMENTS" | "TOLLGATE_COMMENT_WORDS" => {
                 Ok(())
             }
+            // See `Mover::totals`.
+            "TOLLGATE_INDEXER"
+            | "TOLLGATE_RELABELED"
+            | "TOLLGATE_SEARCH_BLOCKS"
+            | "TOLLGATE_TOTALS"
+            | "TOLLGATE_KEY_BLOCKS"
+            | "TOLLGATE_KEY_INDEXER" => Ok(()),
             "TOLLGATE_SESSIONS" => self.sessions(id),
             // Cursors refer to the old partitions, so a backfill starts over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {

@@ -145,8 +145,15 @@ fn every_system_table_has_a_placement() {
         let (stores, _) = convert(&stores, 2, false).unwrap();
 
         // The decision index is rebuilt. Totals are merged, which takes valid rows (tests/workbench).
-        let is_rebuilt =
-            ["TOLLGATE_RELABELED", "TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_TOTALS"].contains(&&*table.name);
+        let is_rebuilt = [
+            "TOLLGATE_RELABELED",
+            "TOLLGATE_SEARCH_BLOCKS",
+            "TOLLGATE_KEY_BLOCKS",
+            "TOLLGATE_KEY_INDEXER",
+            "TOLLGATE_COMMENT_WORDS",
+            "TOLLGATE_TOTALS",
+        ]
+        .contains(&&*table.name);
 
         // A case moves with its decisions, and this one has none.
         let is_orphaned =

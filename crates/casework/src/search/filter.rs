@@ -8,7 +8,7 @@ use tollgate_rules::{Policy, runtime::stored_decision::DecisionOutline};
 use tollgate_schema::value::Value;
 
 /// A time before all decisions.
-pub const EARLIEST_US: i64 = -LATEST_US;
+pub const EARLIEST_US: i64 = tollgate_rules::runtime::retention::EARLIEST_US;
 /// A time after all decisions.
 pub const LATEST_US: i64 = 1 << 61;
 

@@ -4,6 +4,7 @@ use super::{
     blocks::{self, Block},
     cells::{self, Cells, MINUTE_US},
     filter::{EARLIEST_US, LATEST_US},
+    keys,
     partition::{LOOKUP_WORK, Partition, Progress},
     terms::Terms,
     totals,
@@ -46,49 +47,69 @@ system_call! {
     }
 }
 
+system_call! {
+    /// Only advances the watermark, for which expiry waits, and returns whether more remains. Unlike a full
+    /// step, it reads no old decisions and is admitted when memory or disk space is short.
+    CountStep("@CountDecisions") -> bool {
+        work: u32,
+    }
+}
+
+pub(super) fn count(
+    policies: &Policies,
+    tx: &mut Tx<'_>,
+    CountStep { work }: CountStep,
+) -> Result<bool, Abort> {
+    let before = Partition::new(tx).progress();
+    let now_us = tx.now_us();
+    let block_size = i64::from(work / BLOCKS_PER_STEP);
+    let mut fold = Fold::new(policies, before.clone(), Some(block_size));
+
+    let rest = fold.decisions(Partition::new(tx), before.watermark_us..now_us, work)?;
+    let applied = Vec::from_iter(queued(Partition::new(tx), before.watermark_us..rest.unwrap_or(now_us)));
+    dequeue(tx, &applied)?;
+
+    blocks::store(tx, &fold.blocks, block_size)?;
+    totals::store_minutes(tx, &fold.cells)?;
+    if let Some(last) = fold.blocks.last() {
+        let started_us = before.started_us.min(now_us);
+        save(tx, &Progress { started_us, watermark_us: last.times.end, ..before })?;
+    }
+
+    Ok(rest.is_some())
+}
+
 pub(super) fn step(
     policies: &Policies,
     tx: &mut Tx<'_>,
     IndexStep { work }: IndexStep,
 ) -> Result<bool, Abort> {
     let before = Partition::new(tx).progress();
-    let now_us = tx.now_us();
-    let mut progress = before.clone();
     let block_size = i64::from(work / BLOCKS_PER_STEP);
     let mut fold = Fold::new(policies, before.clone(), Some(block_size));
 
     let counted = EARLIEST_US..before.watermark_us;
-    let (mut applied, has_more_labels) =
-        fold.label_changes(Partition::new(tx), counted, work / WRITE_WORK)?;
+    let (applied, has_more_labels) = fold.label_changes(Partition::new(tx), counted, work / WRITE_WORK)?;
+    dequeue(tx, &applied)?;
     blocks::amend(tx, &fold.amendments)?;
-
-    let new_rest = fold.decisions(Partition::new(tx), before.watermark_us..now_us, work)?;
-    applied.extend(queued(Partition::new(tx), before.watermark_us..new_rest.unwrap_or(now_us)));
-    for (id, at_us) in applied {
-        tx.tollgate_relabeled().delete(&id, at_us)?;
-    }
-
-    blocks::store(tx, &fold.blocks, block_size)?;
     totals::store_minutes(tx, &fold.cells)?;
-    if let Some(last) = fold.blocks.last() {
-        progress.started_us = before.started_us.min(now_us);
-        progress.watermark_us = last.times.end;
-    }
 
-    if new_rest.is_none() && !before.stale.is_empty() {
+    let has_more_decisions = count(policies, tx, CountStep { work })?;
+    let has_more_keys = keys::step(policies, tx, before.watermark_us, work)?;
+
+    let mut progress = Partition::new(tx).progress();
+    if !has_more_decisions && !before.stale.is_empty() {
         let mut repair = Fold::new(policies, before.clone(), Some(block_size));
         let rest = repair.decisions(Partition::new(tx), before.stale.clone(), work)?;
         blocks::store(tx, &repair.blocks, block_size)?;
         progress.stale = rest.map_or(Progress::NONE.stale, |rest_us| rest_us..before.stale.end);
-    }
-
-    if progress != before {
         save(tx, &progress)?;
     }
+
     // This is the only background scan of decisions, and it runs after every schema change and failover.
     let is_rebasing = retention::rebase_step(policies, tx, (work / LOOKUP_WORK) as usize)?;
 
-    Ok(is_rebasing || has_more_labels || new_rest.is_some() || !progress.stale.is_empty())
+    Ok(is_rebasing || has_more_labels || has_more_decisions || has_more_keys || !progress.stale.is_empty())
 }
 
 /// Brings the totals up to date with a decision that this transaction deletes, because no later step can.
@@ -138,11 +159,23 @@ fn queued(partition: Partition<'_>, times: Range<i64>) -> impl Iterator<Item = C
     })
 }
 
+fn dequeue(tx: &mut Tx<'_>, changes: &[ChangeKey]) -> Result<(), Abort> {
+    for (id, at_us) in changes {
+        tx.tollgate_relabeled().delete(id, *at_us)?;
+    }
+    Ok(())
+}
+
 /// Notifies the indexer of an imported event, whose time can be before the watermark.
 pub fn record_import(policy: &Policy, tx: &mut Tx<'_>, at_us: i64) -> Result<(), Abort> {
     policy.stats.record_revision();
     let progress = Partition::new(tx).progress();
-    if at_us >= progress.watermark_us || progress.stale.contains(&at_us) {
+    if at_us >= progress.watermark_us {
+        return Ok(());
+    }
+
+    keys::record_import(tx, at_us)?;
+    if progress.stale.contains(&at_us) {
         return Ok(());
     }
 
@@ -287,7 +320,7 @@ pub fn repartition<E: From<Abort>>(
 ) -> Result<(), E> {
     let tables = &table_ids_in(sources[0].catalog());
     let sources: Vec<_> = sources.iter().map(|store| Partition { store, tables }).collect();
-    if sources.iter().all(|source| source.progress() == Progress::NONE) {
+    if sources.iter().all(|source| source.store.count(tables[usize::from(TollgateIndexer::ID)]) == 0) {
         return Ok(());
     }
 

@@ -10,6 +10,7 @@ mod entity_plan;
 pub(crate) mod events;
 pub mod filter;
 pub mod indexer;
+pub mod keys;
 pub mod merge;
 mod partition;
 pub mod scan;
@@ -23,9 +24,10 @@ use tollgate_procedures::{abort::Abort, procedure::Procedure, system_call::Syste
 use tollgate_rules::Policies;
 
 /// Returns the system procedures that index, search and count stored decisions.
-pub(crate) fn procedures(policies: &Policies) -> [Procedure; 3] {
+pub(crate) fn procedures(policies: &Policies) -> [Procedure; 4] {
     [
         procedure(policies, indexer::step),
+        procedure(policies, indexer::count).freeing_space(),
         procedure(policies, scan::search).read_only(),
         procedure(policies, totals::read).read_only(),
     ]

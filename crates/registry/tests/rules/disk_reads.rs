@@ -2,9 +2,12 @@
 
 use super::operations::{DAY_US, Harness, NoProgress, small_scratch};
 use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};
-use tollgate_casework::search::{
-    cells::{self, Measure},
-    indexer::{IndexStep, STEP_WORK},
+use tollgate_casework::{
+    comments::{CommentAdd, Subject},
+    search::{
+        cells::{self, Measure},
+        indexer::{CountStep, IndexStep, STEP_WORK},
+    },
 };
 use tollgate_procedures::builtin::tables::TollgateTotalsRef;
 use tollgate_registry::schema_change::SchemaChange;
@@ -61,10 +64,11 @@ impl Fixture {
 
     /// Runs the indexer, and returns the number of decisions and of frauds in the daily totals.
     fn totals(&mut self) -> [i64; 2] {
+        // Small steps fill several key blocks.
         let database = &mut self.harness.0;
         database.now_us += 1_000_000;
         for partition in 0..database.stores_mut().len() {
-            while database.call_system_in(partition, &IndexStep { work: STEP_WORK }).unwrap() {}
+            while database.call_system_in(partition, &IndexStep { work: 64 }).unwrap() {}
         }
 
         let table = database.catalog().find("TOLLGATE_TOTALS").unwrap();
@@ -83,7 +87,9 @@ impl Fixture {
 
     fn flush(&mut self) {
         let catalog = self.harness.0.catalog();
-        let tables = (0..).zip(&catalog.tables).filter(|(_, table)| table.name.contains("PAYS"));
+        let tables = (0..).zip(&catalog.tables).filter(|(_, table)| {
+            ["PAYS", "KEY_BLOCKS", "COMMENT"].iter().any(|part| table.name.contains(part))
+        });
         let tables = &tables.map(|(id, _)| id).collect();
         for store in self.harness.0.stores_mut() {
             let options = FlushOptions { tables, bytes_min: 0, cache: &SegmentCache::new(0) };
@@ -111,6 +117,7 @@ fn erasure_reads_only_the_rows_of_its_subject() {
     let mut fixture = Fixture::new();
     fixture.pay(1000, 1000, 0);
     fixture.harness.0.call("pay.label", (7, "fraud")).unwrap();
+    fixture.totals();
 
     for subject in [("buyer", "7"), ("seller", "1000")] {
         let reads = fixture.erase(subject, 1);
@@ -134,6 +141,10 @@ fn erasure_finds_decisions_whose_rows_were_edited() {
     for (procedure, entity, decisions) in [("Remove", "buyer", 1), ("Anonymize", "seller", 10)] {
         let mut fixture = Fixture::new();
         fixture.harness.0.call(procedure, (7,)).unwrap();
+        fixture.totals();
+
+        let reads = fixture.erase(("buyer", "200"), 1);
+        assert!(reads < EVENTS as u64 / 2, "{reads} reads");
         fixture.erase((entity, "7"), decisions);
     }
 }
@@ -146,6 +157,7 @@ fn erasure_finds_decisions_from_before_a_change_of_the_event_id() {
     fixture.pack.files[0].1 =
         POLICY.replace("id = 'id', label = 'label', time_mode = 'replay'", "time_mode = 'arrival'");
     fixture.harness.deploy(&fixture.pack);
+    fixture.totals();
     fixture.erase(("buyer", "1000"), 1);
 }
 
@@ -160,6 +172,7 @@ fn erasure_finds_decisions_whose_rows_have_expired() {
         assert!(store.expire(table, cutoff_us, 100).is_complete);
     }
 
+    fixture.totals();
     assert!(fixture.erase(("buyer", "1000"), 1) < EVENTS as u64 / 2);
 }
 
@@ -234,4 +247,75 @@ fn expiry_spares_decisions_that_the_indexer_has_not_reached() {
             .iter()
             .all(|store| retention::uncounted_cutoff(store, table).is_none())
     );
+}
+
+#[test]
+fn expiry_waits_for_the_first_count_but_not_for_a_full_step() {
+    let mut fixture = Fixture::new();
+    let database = &mut fixture.harness.0;
+    let table = database.catalog().find("TOLLGATE_DECISIONS_OF_PAYS").unwrap();
+
+    for partition in 0..database.stores_mut().len() {
+        assert!(retention::uncounted_cutoff(&database.stores_mut()[partition], table).is_some());
+        database.call_system_in(partition, &CountStep { work: STEP_WORK }).unwrap();
+        assert!(retention::uncounted_cutoff(&database.stores_mut()[partition], table).is_none());
+    }
+    assert_eq!(fixture.totals(), [EVENTS, 0]);
+}
+
+#[test]
+fn erasure_finds_decisions_from_before_their_entity_was_declared() {
+    let mut fixture = Fixture::new();
+    fixture.totals();
+    fixture.pack.files[0].1 = POLICY.replace("seller = 'shop'", "seller = 'shop', receipt = 'id'");
+    fixture.harness.deploy(&fixture.pack);
+    let unindexed = fixture.erase(("receipt", "7"), 1);
+
+    fixture.totals();
+    let indexed = fixture.erase(("receipt", "8"), 1);
+    assert!(indexed + EVENTS as u64 / 2 < unindexed, "{indexed} and {unindexed} reads");
+}
+
+#[test]
+fn erasure_reads_only_the_comments_that_may_mention_its_subject() {
+    let mut fixture = Fixture::new();
+    fixture.totals();
+    for card in 50_000..50_000 + EVENTS {
+        let subject = Subject::entity("buyer", &card.to_string());
+        let text = format!("knows {}.", card + 1);
+        let add = CommentAdd { subject, author: "ann".into(), text, is_masked: false };
+        fixture.harness.0.call_system(&add).unwrap();
+    }
+
+    let counts = |fixture: &Fixture| {
+        ["TOLLGATE_COMMENTS", "TOLLGATE_COMMENT_WORDS"]
+            .map(|table| fixture.harness.0.table(table).rows.len() as i64)
+    };
+    let reads = fixture.erase(("buyer", "50007"), 0);
+    assert!(reads < EVENTS as u64 / 2, "{reads} reads");
+    assert_eq!(counts(&fixture), [EVENTS - 2, 2 * (EVENTS - 2)]);
+
+    // Comments that are older than the word index are scanned.
+    fixture.harness.0.now_us += 500 * DAY_US;
+    fixture.erase(("buyer", "50100"), 0);
+    assert_eq!(counts(&fixture), [EVENTS - 4, 2 * (EVENTS - 4)]);
+}
+
+#[test]
+fn label_of_a_missing_row_reads_a_bounded_part_of_a_large_history() {
+    let mut fixture = Fixture::new();
+    fixture.harness.0.call("Remove", (7,)).unwrap();
+
+    let reads = [0..4_000, 4_000..12_000].map(|ids| {
+        for id in ids {
+            let at = Value::Timestamp(fixture.harness.0.next_us());
+            fixture.harness.0.call("PAYS.insert", (7, 0, EVENTS + id, at, Value::Null)).unwrap();
+        }
+        fixture.flush();
+
+        let before = fixture.disk.reads();
+        fixture.harness.0.call("pay.label", (7, "fraud")).unwrap();
+        fixture.disk.reads() - before
+    });
+    assert!(reads[1] < reads[0] * 3 / 2, "{reads:?}");
 }

@@ -11,11 +11,16 @@ use tollgate_casework::search::{
     cells::{self, AMOUNT_SCALE, MINUTE_US, Measure, floor},
     filter::{EntityFilter, Filter},
     indexer::IndexStep,
+    keys,
     merge::{Hit, Merge, Position, Probe},
     scan::DecisionSearch,
     totals::{TotalsQuery, TotalsRead},
 };
-use tollgate_rules::runtime::labels::{EventLabel, Label};
+use tollgate_rules::runtime::{
+    labels::{EventLabel, Label},
+    stored_decision::DecisionHeader,
+};
+use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{
     dynamic,
     tier::{FlushOptions, MemoryDisk, SegmentCache},
@@ -256,6 +261,7 @@ impl World {
             }
             93..97 => self.flush(partition),
             97 => {
+                self.check_key_index();
                 let blocks = self.database.table("TOLLGATE_SEARCH_BLOCKS").rows;
                 for row in blocks.iter().step_by(5) {
                     self.delete("TOLLGATE_SEARCH_BLOCKS", &row[..2]);
@@ -263,10 +269,37 @@ impl World {
             }
             _ => {
                 self.index_all(work);
+                self.check_key_index();
                 for table in ["TOLLGATE_DECISIONS_OF_ARRIVAL", "TOLLGATE_DECISIONS_OF_REPLAY"] {
                     self.delete(table, &[Value::Varbinary(self.events[number].id.to_vec())]);
                 }
                 self.events[number].is_deleted = true;
+            }
+        }
+    }
+
+    /// Checks that the key index leads to every decision from each of its entity keys.
+    fn check_key_index(&self) {
+        let policies = self.database.registry().policies();
+        for snapshot in &self.database.read_snapshots() {
+            for policy in policies.iter() {
+                let event = &policy.event;
+                for row in snapshot.stream_rows(policy.sources.records.decisions) {
+                    let row = DecisionRow(row.row());
+                    let header = DecisionHeader::from_row(row, snapshot).unwrap();
+
+                    for entity in &policy.sources.entities {
+                        let columns = [keys::column_hash(event, entity.value).unwrap()].into();
+                        let key = header.value_at(event, entity.value).unwrap();
+                        let mut ranges = keys::candidates(
+                            snapshot,
+                            &policy.sources.system_tables,
+                            &columns,
+                            &key.to_string(),
+                        );
+                        assert!(key.is_null() || ranges.any(|times| times.contains(&row.at())), "{key}");
+                    }
+                }
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::model::{ColumnSource, EventTable, NEVER_US, Policies, Policy, SystemT
 use std::{ops::Bound, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateIndexerRef, TollgateRebases},
+    builtin::tables::{Tables, TollgateIndexer, TollgateIndexerRef, TollgateRebases},
     transaction::Tx,
 };
 use tollgate_schema::{
@@ -36,14 +36,6 @@ pub fn base_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
     let is_open = policy.has_follow_ups() || policy.outputs.is_reviewed(decision.evaluation.outcome);
     let age_max_us = if is_open { 0 } else { ttl.map_or(i64::MAX, |ttl| (ttl.period_us - RETRY_US).max(0)) };
     row_us.max(decision.decided_us.saturating_sub(age_max_us))
-}
-
-/// Returns the time by which a decision outlives its event's row.
-pub(super) fn lateness_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
-    let row_us = policy.event.ttl.as_ref().map_or(decision.at_us, |ttl| {
-        row_base_us(&policy.event, ttl, decision).max(decision.decided_us.saturating_sub(ttl.period_us))
-    });
-    base_us(policy, decision).saturating_sub(row_us)
 }
 
 /// Returns the time in the TTL column of an event's row, assuming that the row is not updated.
@@ -102,6 +94,25 @@ pub fn schedule_rebase(
 fn writers(policies: &Policies, decisions: i32) -> impl Iterator<Item = &Policy> {
     let storing = policies.iter().map(Arc::as_ref).filter(|policy| policy.stores_decisions());
     storing.filter(move |policy| i32::from(policy.sources.records.decisions) == decisions)
+}
+
+/// A time before all decisions, at which the indexer's watermark starts.
+pub const EARLIEST_US: i64 = -(1 << 61);
+
+/// Makes expiry wait for the indexer from the first decision on.
+pub fn start_watermark(store: &mut Store) -> Result<(), Abort> {
+    let tables = SystemTables::new(store.catalog());
+    if !tables.decisions().is_empty() && store.count(tables.table_id(TollgateIndexer::ID)) == 0 {
+        tables.tx(store, 0).tollgate_indexer().insert(TollgateIndexer {
+            id: 0,
+            started_us: i64::MAX,
+            watermark_us: EARLIEST_US,
+            stale_from_us: EARLIEST_US,
+            stale_to_us: EARLIEST_US,
+        })?;
+    }
+
+    Ok(())
 }
 
 /// Returns the latest cutoff that spares the decisions which the indexer has yet to add to the totals, or

@@ -49,10 +49,12 @@ impl Policy {
         let store = partitions.store_mut(home);
         self.layout.store(store, self.sources.system_tables.table_id(TollgateLayouts::ID))?;
 
-        let late_us = retention::lateness_us(self, decision);
-        super::orphans::record_lateness(store, &self.sources.system_tables, &self.event.table_name, late_us)?;
-
         let now_us = decision.decided_us;
+        let base_us = retention::base_us(self, decision);
+        if base_us > decision.at_us && self.event.uses_caller_time() {
+            super::orphans::mark(store, &self.sources.system_tables, &self.event.table_name, now_us)?;
+        }
+
         Ok(dynamic::insert_columns(
             store,
             self.sources.records.decisions,
@@ -63,7 +65,7 @@ impl Policy {
                 match position {
                     0 => writer.put_binary(|out| out.extend_from_slice(id)),
                     1 => writer.put_value(&Value::Timestamp(now_us)),
-                    2 => writer.put_value(&Value::Timestamp(retention::base_us(self, decision))),
+                    2 => writer.put_value(&Value::Timestamp(base_us)),
                     3 => writer.put_value(&Value::BigInt(self.layout.id)),
                     _ => writer.put_binary(|out| decision.write_body(out)),
                 }

@@ -1,21 +1,25 @@
 //! Schedules the steps of the decision indexer on the leader. Reads cover a small backlog themselves, so the
-//! indexer waits for a full batch of decisions, and makes no calls while nothing changes.
+//! indexer waits for a full batch of decisions, and makes few calls while nothing changes.
 
 use super::RulesService;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
-use tollgate_casework::search::indexer::{IndexStep, STEP_WORK};
+use tollgate_casework::search::indexer::{CountStep, IndexStep, STEP_WORK};
 use tollgate_node::{
     calls::{CallError, system::SystemCalls},
     runtime::mailbox::RunOn,
 };
+use tollgate_procedures::system_call::SystemCall;
 use tollgate_registry::Registry;
+use tollgate_schema::decision_tables::DecisionTable;
 use tollgate_sys::clock;
 
 const TICK: Duration = Duration::from_millis(50);
 const IDLE_TICK: Duration = Duration::from_millis(250);
 /// The longest time for which a change waits for a batch to fill.
 const DELAY_MAX: Duration = Duration::from_secs(5);
+/// The longest time between rounds. Without any change, the time of a future-dated import can arrive.
+const IDLE_DELAY: Duration = Duration::from_secs(600);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The average number of changes per partition that starts a round.
 const BATCH: u64 = STEP_WORK as u64 / 2;
@@ -32,6 +36,7 @@ pub(super) async fn run(service: &RulesService) {
 
     // The first round is due at once, because the previous leader may have left a backlog.
     let mut seen = 0;
+    let mut last_round = clock::now();
     let mut due = delay(&registry).map(|_| clock::now());
     loop {
         let next_change = service.schema_changes.next_change();
@@ -49,6 +54,7 @@ pub(super) async fn run(service: &RulesService) {
         let arrived = changes(&registry).saturating_sub(seen);
         match delay(&registry) {
             Some(delay) if arrived > 0 => due = due.or(Some(started + delay)),
+            Some(_) if started >= last_round + IDLE_DELAY => due = Some(started),
             None if due.is_none() && behind.is_empty() => next_change.await,
             _ => {}
         }
@@ -59,15 +65,23 @@ pub(super) async fn run(service: &RulesService) {
             steps += arrived.checked_div(BATCH * behind.len() as u64).unwrap_or(0);
             behind = all.clone();
             seen += arrived;
+            last_round = started;
             due = None;
         }
 
-        match round(service, &behind, steps.min(STEPS_MAX)).await {
+        match round(service, &behind, steps.min(STEPS_MAX), IndexStep { work: STEP_WORK }).await {
             Ok(rest) => behind = rest,
-            Err(error) if error.is_temporary() || service.router.is_refusing() => sleep(RETRY_DELAY).await,
             Err(error) => {
-                tracing::warn!(%error, "cannot index decisions; will retry");
-                sleep(DELAY_MAX).await;
+                // Expiry waits for the watermark, and may be the only way to free space for a step.
+                let count = || round(service, &all, 1, CountStep { work: STEP_WORK });
+                while count().await.is_ok_and(|rest| !rest.is_empty()) {}
+
+                if error.is_temporary() || service.router.is_refusing() {
+                    sleep(RETRY_DELAY).await;
+                } else {
+                    tracing::warn!(%error, "cannot index decisions; will retry");
+                    sleep(DELAY_MAX).await;
+                }
             }
         }
 
@@ -83,20 +97,26 @@ fn changes(registry: &Registry) -> u64 {
     stats.map(|stats| stats.counters.decisions() + REVISION_WEIGHT * stats.revisions()).sum()
 }
 
-/// Returns how long a decision may wait without expiring uncounted, or `None` if no policy stores decisions.
+/// Returns how long a decision may wait without delaying its expiry, or `None` if there have never been any.
 fn delay(registry: &Registry) -> Option<Duration> {
-    let storing = registry.policies().iter().filter(|policy| policy.stores_decisions());
-    let ttl_us =
-        storing.map(|policy| policy.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us)).min()?;
+    // Decisions outlive their policies.
+    let catalog = registry.catalog();
+    let tables = catalog.decision_tables(DecisionTable::Decisions);
+    let ttl_us = tables.filter_map(|table| Some(catalog.table(table).ttl.as_ref()?.period_us)).min()?;
     Some(DELAY_MAX.min(Duration::from_micros(ttl_us.unsigned_abs() / 4)))
 }
 
 /// Runs `steps` steps in each of the partitions, and returns those that are still behind.
-async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result<Vec<u16>, CallError> {
+async fn round(
+    service: &RulesService,
+    partitions: &[u16],
+    steps: u64,
+    step: impl SystemCall<Answer = bool>,
+) -> Result<Vec<u16>, CallError> {
     let mut calls = SystemCalls::new(&service.router);
     let mut last = Vec::new();
     for _ in 0..steps {
-        let add = |partition: &u16| calls.add(Some(*partition), &IndexStep { work: STEP_WORK });
+        let add = |partition: &u16| calls.add(Some(*partition), &step);
         last = partitions.iter().map(add).collect::<Result<_, _>>()?;
     }
 

@@ -262,6 +262,24 @@ impl<'a> TableReader<'a> {
         })
     }
 
+    /// Streams the disk rows from `from` until before `to` in the order of an index.
+    pub fn disk_range(self, index: usize, from: &[u8], to: &[u8]) -> RowStream<'a> {
+        let Some(disk) = self.disk else { return Box::new(empty()) };
+        let bounds = [Bound::Included(from), Bound::Excluded(to)];
+        disk.index_range(
+            &self.index_columns(index),
+            bounds,
+            self.times(),
+            Direction::Forward,
+            Box::new(empty()),
+        )
+    }
+
+    /// Estimates the number of disk rows, regardless of pruning.
+    pub fn estimated_disk_rows(self) -> u64 {
+        self.disk.map_or(0, DiskRows::estimated_count)
+    }
+
     /// Streams the rows that are on disk.
     pub fn disk_rows(self) -> RowStream<'a> {
         match self.disk {

@@ -53,6 +53,11 @@ impl<'a> DecisionOutline<'a> {
         self.event.get(column_index(self.columns, table.columns.chunks(HASH_BYTES).nth(position)?)?)
     }
 
+    /// Returns the event's values, each with the hash of its column.
+    pub fn values(&self) -> impl Iterator<Item = (u32, &RawParam<'a>)> {
+        self.columns.as_chunks().0.iter().copied().map(u32::from_le_bytes).zip(&self.event)
+    }
+
     /// Returns the names of the event's values that are NULL.
     pub fn missing_fields<'t>(&self, table: &'t EventTable) -> impl Iterator<Item = &'t str> {
         let values = self.event.iter().zip(self.columns.chunks(HASH_BYTES));
