@@ -49,6 +49,9 @@ use tollgate_storage::{Store, typed::Access};
 /// partition.
 const HISTORY_ROWS_MAX: usize = 20_000;
 
+/// The number of simultaneous decisions that are compared with a row without an ID. Only imports have more.
+const TIES_MAX: usize = 128;
+
 /// The number of rows that reevaluation may scan per call. Further events are returned without reasons. This
 /// bounds the cost of heavily used cards, whose windows are large.
 const EVALUATED_ROWS_MAX: usize = 20_000;
@@ -363,7 +366,9 @@ impl Events<'_> {
             return Ok(None);
         }
 
-        for stored_decision in decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)) {
+        for stored_decision in
+            decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)).take(TIES_MAX)
+        {
             let decision = StoredDecision::from_row(stored_decision, self.store)?;
             // Another event may have the same timestamp, so compare all values.
             let matches_row = |(value, position)| {
