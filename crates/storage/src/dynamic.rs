@@ -401,7 +401,7 @@ fn encode_key(def: &TableDef, key: &[Value]) -> Result<Vec<u8>, DynamicError> {
 }
 
 /// Appends the key encoding of `value`, which must be NULL or of type `column_type`.
-pub(crate) fn push_value(value: &Value, column_type: Type, bytes: &mut Vec<u8>) {
+pub fn push_value(value: &Value, column_type: Type, bytes: &mut Vec<u8>) {
     let mut row = RowBuf::default();
     record::write(value, column_type, &mut row.fixed, &mut row.tail);
     let slot = Layout::new([column_type]).slots[0];

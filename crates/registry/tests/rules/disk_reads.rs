@@ -23,6 +23,7 @@ const SCHEMA: &str = "
     PARTITION TABLE pays ON COLUMN card;
     CREATE INDEX of_card ON pays (card, at);
     CREATE INDEX of_shop ON pays (shop, at);
+    CREATE PROCEDURE Move AS UPDATE pays SET at = ? WHERE card = ?;
     CREATE PROCEDURE Remove AS DELETE FROM pays WHERE card = ?;
     CREATE PROCEDURE Anonymize AS UPDATE pays SET shop = -1 WHERE shop = ?;";
 
@@ -302,20 +303,15 @@ fn erasure_reads_only_the_comments_that_may_mention_its_subject() {
 }
 
 #[test]
-fn label_of_a_missing_row_reads_a_bounded_part_of_a_large_history() {
-    let mut fixture = Fixture::new();
-    fixture.harness.0.call("Remove", (7,)).unwrap();
+fn label_of_a_moved_row_in_a_large_history_needs_an_index() {
+    let Harness(mut database) = Fixture::new().harness;
+    database.call("Move", (Value::Timestamp(database.now_us), 7)).unwrap();
+    for id in EVENTS..EVENTS + 2_000 {
+        database.call("PAYS.insert", (7, 0, id, Value::Timestamp(database.next_us()), Value::Null)).unwrap();
+    }
 
-    let reads = [0..4_000, 4_000..12_000].map(|ids| {
-        for id in ids {
-            let at = Value::Timestamp(fixture.harness.0.next_us());
-            fixture.harness.0.call("PAYS.insert", (7, 0, EVENTS + id, at, Value::Null)).unwrap();
-        }
-        fixture.flush();
-
-        let before = fixture.disk.reads();
-        fixture.harness.0.call("pay.label", (7, "fraud")).unwrap();
-        fixture.disk.reads() - before
-    });
-    assert!(reads[1] < reads[0] * 3 / 2, "{reads:?}");
+    let error = database.call("pay.label", (7, "fraud")).map(drop).unwrap_err().to_string();
+    let (_, remedy) = error.split_once("; add ").expect(&error);
+    database.change(SchemaChange::by_ddl(database.registry(), remedy, database.now_us).unwrap().0);
+    assert_eq!(database.call("pay.label", (7, "fraud")).unwrap().get::<i64>("modified_tuples"), 1);
 }

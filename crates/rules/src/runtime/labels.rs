@@ -5,7 +5,7 @@
 use super::{
     decision_ids,
     label_times::{self, Horizon},
-    ledgers, retention,
+    ledgers, orphans, retention,
     stored_decision::{IdentifiedDecision, LabelRecord, StoredDecision},
     system_tables::{self, Partitions},
 };
@@ -14,7 +14,7 @@ use crate::model::{
     iso,
 };
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Bound, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateIndexer, TollgateRelabeled},
@@ -104,8 +104,8 @@ impl EventLabel {
     }
 }
 
-/// The number of a key's newest rows that are searched for an event whose timestamp has been updated.
-const MOVED_ROWS_MAX: usize = 2_000;
+/// The number of a key's rows that are searched for an event if its time does not lead to it.
+const SEARCH_ROWS_MAX: usize = 2_000;
 
 /// The maximum number of records in an event's label log.
 const LOG_RECORDS_MAX: usize = 64;
@@ -277,7 +277,8 @@ pub fn label_of(
 ) -> Result<Option<String>, Abort> {
     let Some(known) = system_tables::decision_in(event_table, sources, store, id)? else { return Ok(None) };
     let table = store.catalog().table(event_table.table);
-    let row = event_row(event_table, store, &known.decision)?;
+    // A row that is out of reach must not stall the timers. Writing its label fails with the remedy.
+    let row = event_row(event_table, store, &known.decision).ok().flatten();
     Ok(row.and_then(|row| label_in_row(table, row.as_ref(), column)))
 }
 
@@ -577,17 +578,19 @@ pub fn event_row(
         return Ok(found);
     }
 
-    // An UPDATE may have changed the row's timestamp. More often, the row has expired or was deleted.
-    let mut rows_left = MOVED_ROWS_MAX;
-    let last = find_row(event_table, store, &decision.event, None, |row| {
-        rows_left -= 1;
-        rows_left == 0 || has_id(row)
-    })?;
-    Ok(last.filter(|row| has_id(row.as_ref())))
+    // An UPDATE may have changed the row's timestamp. More often, the row has just expired.
+    match find_row(event_table, store, &decision.event, None, has_id) {
+        Err(_) if !orphans::is_marked(store, &event_table.table_name) => Ok(None),
+        found => found,
+    }
 }
 
 /// Returns the newest wanted row that has the primary key of `event`, or else its partitioning key and the
 /// timestamp `at_us`, if given. Finds nothing if the table has no suitable key or index.
+///
+/// # Errors
+///
+/// Fails if it would have to search a large history.
 pub fn find_row(
     event_table: &EventTable,
     store: &Store,
@@ -614,15 +617,43 @@ pub fn find_row(
     };
 
     let time = event_table.column_of(event_table.time).zip(at_us);
+    let mut is_match = |row: RowRef<'_>| {
+        time.is_none_or(|(time, at_us)| record::column_value(table, row, time) == Value::Timestamp(at_us))
+            && is_wanted(row)
+    };
+
+    let mut rows_left = if until_us.is_some() { usize::MAX } else { SEARCH_ROWS_MAX };
     let rows = Timeline { stores: &[store], table: event_table.table, index, key: value(key) };
     rows.visit(until_us.map_or(i64::MIN..=i64::MAX, |at_us| at_us..=at_us), |row| {
-        let has_time = time
-            .is_none_or(|(time, at_us)| record::column_value(table, row, time) == Value::Timestamp(at_us));
-        found = (has_time && is_wanted(row)).then(|| row.to_buf());
-        found.is_none()
+        rows_left -= 1;
+        found = is_match(row).then(|| row.to_buf());
+        found.is_none() && rows_left > 0
     });
+    if found.is_some() || rows_left > 0 {
+        return Ok(found);
+    }
 
-    Ok(found)
+    let values = [key, event_table.id.unwrap_or(event_table.time)];
+    let columns = Vec::from_iter(values.iter().filter_map(|value| event_table.column_of(*value)));
+    let Some(index) = table.indexes.iter().position(|index| index.columns.starts_with(&columns)) else {
+        let name = &table.name;
+        let [key, id] = values.map(|value| &event_table.names[value]);
+        return Err(Abort::Row(format!(
+            "cannot find the event by its time, and its {key} has too many rows to search; add CREATE INDEX \
+             {name}_BY_EVENT ON {name} ({key}, {id})"
+        )));
+    };
+
+    let mut prefix = Vec::new();
+    for (position, column) in values.into_iter().zip(columns) {
+        dynamic::push_value(value(position), table.columns[column].column_type, &mut prefix);
+    }
+
+    let bound = Bound::Included(&prefix[..]);
+    Ok(store
+        .index_range(event_table.table, index, bound, bound)
+        .find(|row| is_match(*row))
+        .map(|row| row.to_buf()))
 }
 
 /// The access path to an event's row. Key indexes refer to the event's values.

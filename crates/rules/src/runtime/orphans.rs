@@ -1,6 +1,7 @@
 //! Marks the event tables that may have *orphans*: decisions that are stored under another time than their
 //! event row. An analysis of such a table must also read the rows after its period.
 
+use super::system_tables::IndexKey;
 use crate::model::{Policies, Policy, SystemTables};
 use tollgate_procedures::{
     abort::Abort,
@@ -10,13 +11,18 @@ use tollgate_schema::{
     catalog::{Catalog, TableDef},
     decision_tables::DecisionTable,
 };
-use tollgate_storage::{ReadSnapshot, Store, key};
+use tollgate_storage::{ReadSnapshot, Store};
 
 /// Returns whether the event table with this name may have orphans in a partition.
 pub fn may_exist(snapshot: &ReadSnapshot, tables: &SystemTables, events: &str) -> bool {
-    let mut encoded = Vec::new();
-    key::push_text(Some(counter_name(events).as_bytes()), &mut encoded);
+    let encoded = IndexKey::new(counter_name(events)).into_bytes();
     snapshot.reader(tables.table_id(TollgateCounters::ID)).get(&encoded).is_some()
+}
+
+/// Like [`may_exist`], in a transaction.
+pub(super) fn is_marked(store: &Store, events: &str) -> bool {
+    let counters = store.catalog().find("TOLLGATE_COUNTERS");
+    counters.is_some_and(|counters| IndexKey::new(counter_name(events)).find(store, counters).is_some())
 }
 
 /// Records the edits of a transaction at `now_us`. Call this at its end, without the write guard.
