@@ -150,6 +150,43 @@ fn schema_files_are_limited_in_their_disk_reads() {
 }
 
 #[test]
+fn recovery_builds_the_indexes_of_active_rules() {
+    // The rows are too wide for an entity copy.
+    let padding = Vec::from_iter((0..256).map(|number| format!("c{number} DECIMAL"))).join(", ");
+    let schema = format!(
+        "CREATE TABLE pays (account VARCHAR(32) NOT NULL, at TIMESTAMP NOT NULL, id BIGINT NOT NULL,
+         {padding}, PRIMARY KEY (account, id)); PARTITION TABLE pays ON COLUMN account;"
+    );
+    let pack = |index: &str, rule: &str| json!({ "files": { "schema.sql": schema.clone() + index, "pays.toml": POLICY.to_string() + rule } });
+
+    let mut server = Server::with(&settings());
+    succeed(&server, "/api/v1/packs/shop", &pack("", ""));
+    let rows = "INSERT INTO pays (account, at, id) SELECT 'a', NOW, n FROM GENERATE_SERIES(1, 2100) AS g(n)";
+    assert_eq!(server.http_sql(rows).status, 200);
+    snapshot(&server);
+
+    let directory = server.data_directory().join("snapshots");
+    let list = || fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
+    let before = Vec::from_iter(list().filter_map(|path| Some((fs::read(&path).ok()?, path))));
+    let rule = "\n[[rule]]\nname = 'seen'\nwhen = 'user.pays.size() > 0'\naction = 'REVIEW'";
+    succeed(&server, "/api/v1/packs/shop", &pack("CREATE INDEX by_account ON pays (account, at);", rule));
+
+    // As in a restored backup, only the log has the deployment.
+    server.kill();
+    for path in list() {
+        fs::remove_file(path).unwrap();
+    }
+    for (bytes, path) in before {
+        fs::write(path, bytes).unwrap();
+    }
+    server.restart();
+
+    server.wait_for_log("building an index that the active rules read");
+    let reply = http::post_json(server.http, "/pay", &json!({ "account": "a", "id": 0 })).unwrap();
+    assert!(reply.body.contains("REVIEW"), "{}", reply.body);
+}
+
+#[test]
 fn acknowledged_decisions_survive_kills_during_flushes() {
     let mut server = Server::with(&settings());
     let mut count = 0;

@@ -365,11 +365,18 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     let (mut writer, log) = log_repair::open_log(&log_disk, &directory.log(), &log_config, &recovery)?;
     log_end::check(&config.data_dir, log.last_index())?;
 
-    let state = match directory.member {
+    let mut state = match directory.member {
         Some(_) => recovery.run_as_member(&log, log.committed_index())?,
         // A standalone node commits its entire log as soon as it becomes leader.
         None => recovery.run(&log, log.last_index())?,
     };
+
+    // A member with peers must vote without delay, and leaves the decisions to them meanwhile.
+    if !log.has_peers()
+        && let Err(error) = recovery.build_indexes(&mut state.partitions)
+    {
+        tracing::warn!("cannot build indexes during recovery: {error:#}");
+    }
 
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
     let member_config = MemberConfig {

@@ -20,6 +20,8 @@ use tollgate_engine::{
     partition::{FatalError, Partition, PartitionState},
     round,
 };
+use tollgate_registry::{schema_change::builds::Builds, stored_models};
+use tollgate_rules::CompiledCatalog;
 use tollgate_schema::catalog::Catalog;
 use tollgate_storage::{Store, tier::DiskError};
 
@@ -120,6 +122,38 @@ impl Recovery<'_> {
         }
 
         Ok(NodeState { partitions, snapshots: SnapshotFiles::new(self.snapshots.clone(), bases), report })
+    }
+
+    /// Builds the indexes that the active rules read. Builds are not logged, so a restored snapshot can lack
+    /// the index of a deployment that the log has activated.
+    pub fn build_indexes(&self, partitions: &mut [Partition]) -> Result<()> {
+        let mut stores = Vec::from_iter(partitions.iter_mut().map(Partition::store_mut));
+        if !stores.iter().any(|store| store.has_unbuilt_indexes()) {
+            return Ok(());
+        }
+
+        let _models = stored_models::load(stores[0]);
+        let catalog = stores[0].catalog().clone();
+        let policies = CompiledCatalog::from(catalog.clone()).policies();
+
+        while Builds::read(&stores).blocks_decisions(&catalog, &policies) {
+            for (partition, store) in
+                (0_u16..).zip(&mut stores).filter(|(_, store)| store.has_unbuilt_indexes())
+            {
+                let (rows_done, rows_total) = store.index_progress();
+                tracing::info!(
+                    partition,
+                    rows_done,
+                    rows_total,
+                    "building an index that the active rules read"
+                );
+
+                self.snapshots.tier.spill(partition, store)?;
+                ensure!(store.index_progress() != (rows_done, rows_total), "a data file is unreadable");
+            }
+        }
+
+        Ok(())
     }
 
     fn failed_partition(&self, id: PartitionId, log: &RecoveredGroup, index: u64) -> Partition {

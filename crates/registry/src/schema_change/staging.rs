@@ -282,8 +282,8 @@ impl SchemaChange {
 
 impl Builds {
     /// Returns whether active rules read an index that this node has yet to build.
-    pub fn blocks_decisions(&self, registry: &Registry) -> bool {
-        let needs = reads(registry.catalog(), registry.policies().iter());
+    pub fn blocks_decisions(&self, catalog: &Catalog, policies: &Policies) -> bool {
+        let needs = reads(catalog, policies.iter());
         needs.iter().any(|need| need.derived.is_none() && self.index_state(need) == Some(false))
     }
 }

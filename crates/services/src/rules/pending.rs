@@ -153,7 +153,8 @@ async fn advance(
         builds.pending.iter().map(|pending| builds.describe(pending)).collect();
 
     // A member that was down during a build can be elected before it has caught up on it.
-    let is_blocked = builds.blocks_decisions(&service.router.registry());
+    let registry = service.router.registry();
+    let is_blocked = builds.blocks_decisions(registry.catalog(), registry.policies());
     if is_blocked {
         service.schema_changes.hand_over_to_indexed();
     }
