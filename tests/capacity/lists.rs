@@ -16,7 +16,7 @@ use tollgate_schema::{catalog::PackDef, codec::ParamWriter, ring::Ring};
 use tollgate_storage::Store;
 use tollgate_testkit::engine::{ManualLog, leading_with_stores};
 
-const SCHEMA: &str = "
+pub(super) const SCHEMA: &str = "
     CREATE TABLE pays (who BIGINT NOT NULL, at TIMESTAMP NOT NULL);
     PARTITION TABLE pays ON COLUMN who;
     CREATE INDEX of_who ON pays (who, at);";
@@ -32,7 +32,7 @@ const POLICY: &str = "
 
 /// The successful replies, as text.
 #[derive(Default)]
-struct Replies(Mutex<String>);
+pub(super) struct Replies(pub(super) Mutex<String>);
 
 impl ReplySink for Replies {
     fn send(&self, frames: Vec<u8>, _: Vec<FailedCall>, _: &[Arrival]) {

@@ -3,6 +3,7 @@ mod backups;
 mod copies;
 mod disk;
 mod full_node;
+mod large_keys;
 mod lists;
 mod network_threads;
 mod readers;

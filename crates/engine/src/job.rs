@@ -4,6 +4,7 @@
 mod forwarded;
 mod ingest;
 mod transaction;
+mod windows;
 
 use crate::{
     call::{Arrival, Batch, Call, PartitionId, PayloadKind, Target},
@@ -52,6 +53,10 @@ pub(crate) struct Work {
     pub needs_executor: bool,
     pub is_keyed: bool,
     pub was_parked: bool,
+    /// The time at which a call first had to wait for the windows of a very large key.
+    pub waiting_since_us: Option<i64>,
+    /// Whether that wait holds up whole partitions, or the queue is full.
+    pub delays_other_keys: bool,
 }
 
 impl Work {
@@ -72,6 +77,8 @@ pub(crate) enum Restart {
     Long,
     /// It waits for these reads.
     After(Vec<DiskRead>),
+    /// It waits for the windows of a very large key, as of this time.
+    Windows(i64),
 }
 
 /// A queue entry that is part of a job.
@@ -264,6 +271,9 @@ impl Job {
                 let registry = rebound_registry.as_ref().unwrap_or(&initial);
                 let request =
                     Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
+                if let Some(since_us) = work.waiting_since_us {
+                    self.build_windows(&request, work, since_us)?;
+                }
                 self.check_deferral(&request, work)?;
 
                 let outcome = if !self.leads(work) {

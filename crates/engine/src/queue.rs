@@ -364,6 +364,12 @@ impl<T: Default> Queue<T> {
         }
     }
 
+    /// Lets the keyed entries that are ready now run before a started entry runs again.
+    pub(crate) fn renew_ticket(&mut self, id: EntryId) {
+        self.last_ticket += 1;
+        self.entries[id].ticket = self.last_ticket;
+    }
+
     /// Makes a started entry wait for its locks again.
     pub(crate) fn resume(&mut self, id: EntryId) {
         debug_assert!(self.entries[id].has_started, "the entry has not started");

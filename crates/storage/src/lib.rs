@@ -67,6 +67,7 @@ mod view;
 mod view_plan;
 mod view_row;
 mod watch;
+mod window_wait;
 mod write;
 mod written;
 

@@ -55,6 +55,7 @@ pub struct Store {
     pub(crate) shared: Option<Arc<crate::SharedRows>>,
     /// The writes that have not been delivered to entity copies.
     pub(crate) copy_changes: Vec<crate::copies::CopyChange>,
+    pub(crate) window_wait: crate::window_wait::WindowWait,
     /// The edited event tables, each with the end of the undo log after its first edit.
     pub(crate) edits: Vec<(u64, TableId)>,
     /// A reusable buffer for encoding new rows.
@@ -100,6 +101,7 @@ impl Store {
             tier: StoreTier::default(),
             shared: None,
             copy_changes: Vec::new(),
+            window_wait: Default::default(),
             edits: Vec::new(),
             spare_row: RowBuf::default(),
         }

@@ -72,6 +72,16 @@ impl TableSummaries {
         self.0.get().map_or(0, |windows| lock(windows).bytes.load(Relaxed) as u64)
     }
 
+    /// Implements [`Store::is_building_windows`](crate::Store::is_building_windows).
+    pub(crate) fn is_building(&self) -> bool {
+        let Some(windows) = self.0.get().map(lock) else { return false };
+        windows.unfinished.iter().filter(|(_, _, id)| !id.is_for_late_events).any(|(columns, key, id)| {
+            let keys = windows.timelines.iter().find(|(other, _)| other == columns);
+            let window = keys.and_then(|(_, keys)| keys.get(key)?.get(id));
+            window.is_some_and(|(window, _)| !lock(window).was_too_large)
+        })
+    }
+
     /// Applies an insert (`sign` is 1) or a delete (-1) to the windows that contain the row.
     pub(crate) fn change(&mut self, row: RowRef<'_>, sign: i64) {
         let Some(windows) = self.0.get_mut() else { return };

@@ -397,6 +397,8 @@ pub(crate) struct Window {
     refusals_left: usize,
     /// The free capacity that ends those refusals early, if the contents were too large.
     retry_bytes: usize,
+    /// Whether the contents have exceeded the capacity since the last successful read.
+    pub(crate) was_too_large: bool,
     /// The budget of the last read.
     rows_max: usize,
     /// The number of writes to the table since the last read, as of the last sweep.
@@ -415,6 +417,7 @@ impl Window {
             is_for_late_events,
             refusals_left: 0,
             retry_bytes: usize::MAX,
+            was_too_large: false,
             rows_max: usize::MAX,
             idle_writes: None,
             created,
@@ -443,6 +446,7 @@ impl Window {
     /// Puts back the contents after a change, unless they have become too large.
     fn restore(&mut self, contents: Contents) {
         if contents.is_too_large {
+            self.was_too_large = true;
             let available_bytes = self.memory.free_bytes() + contents.memory.bytes;
             self.retry_bytes = available_bytes.saturating_add(available_bytes / 4 + 1);
             self.refusals_left = BACKOFF_READS + contents.rows / BACKOFF_ROWS;
@@ -628,6 +632,7 @@ impl Window {
             self.catch_up(timeline, key, span, rows_max)?;
         }
 
+        self.was_too_large = false;
         let contents = self.contents.as_mut().expect("the update succeeded");
         debug_assert!(contents.parts.iter().all(|part| *part == span), "the summary covers the span");
 

@@ -194,6 +194,13 @@ impl TableTotals {
         self.measures.get().is_some()
     }
 
+    /// Implements [`Store::is_building_windows`].
+    pub(crate) fn is_building(&self) -> bool {
+        let is_building =
+            |cached: &MeasureTotals| cached.unfinished.keys().any(|key| cached.is_building(key, &[i64::MAX]));
+        self.has_measures() && self.lock().iter().any(is_building) || self.summaries.is_building()
+    }
+
     pub(crate) fn contains(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
         self.has_measures()
             && find(&mut self.lock(), local, measure)

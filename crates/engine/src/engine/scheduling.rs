@@ -388,6 +388,7 @@ impl Engine {
 
         self.waiting_weight += work.weight;
         let all = self.all_partitions();
+        let is_full = self.is_full();
         let entry = self.queue.entry(id);
         entry.work = work;
         entry.is_long = matches!(restart, Some(Restart::Long));
@@ -408,6 +409,12 @@ impl Engine {
                     || work.remaining().any(|(_, call)| call.payload_kind == PayloadKind::Ingest);
                 let needs_all = is_bulk || work.restarts > RESTARTS_MAX;
                 entry.locks = if needs_all { all } else { entry.locks.union(partitions) };
+            }
+            Some(Restart::Windows(now_us)) => {
+                work.delays_other_keys = is_full || !work.is_keyed;
+                work.waiting_since_us.get_or_insert(now_us);
+                work.needs_executor = true;
+                self.queue.renew_ticket(id);
             }
             Some(Restart::Long) | None => {}
         }

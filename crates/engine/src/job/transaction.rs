@@ -282,6 +282,7 @@ impl Job {
         let is_all = self.is_all(scope);
         let guard = |store: &mut Store, scope| {
             store.guard(scope);
+            store.allow_window_wait(request.now_us);
             store.guard_tokens(registered.token_columns.as_ref());
             store.allow_only_deletes(batch.allows_only_deletes(registered));
         };
@@ -335,11 +336,16 @@ impl Job {
         // Remove the guards before any early return, or they would apply to later work.
         let mut violation = None;
         let mut has_copy_changes = false;
+        let mut must_wait = false;
         for &id in &scope.ids {
             let store = self.partition(id).store_mut();
             violation = violation.or(store.unguard());
             has_copy_changes |= store.has_copy_changes();
+            must_wait |= store.take_window_wait();
             store.release_pins();
+        }
+        if must_wait {
+            return Err(Rollback::Restart(Restart::Windows(request.now_us)));
         }
 
         match violation {

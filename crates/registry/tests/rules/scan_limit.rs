@@ -167,6 +167,12 @@ fn checks_without_a_caller_alert_beyond_the_limit() {
     spend(&mut database, 1, 20);
     assert_one_alert(&database, "STOP could not be checked after 1 arrived late");
 
+    for id in 3..35 {
+        spend(&mut database, id, 0);
+    }
+    spend(&mut database, 35, 15);
+    assert_one_alert(&database, "only the newest 32");
+
     let mut database = flooded(&format!("{rule}\nafter = '1s'"), 101);
     spend(&mut database, 1, 0);
     database.now_us += DAY_US;

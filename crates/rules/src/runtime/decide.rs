@@ -86,6 +86,10 @@ fn evaluate_first_match(
     inputs: &StoreInputs<'_>,
 ) -> Option<usize> {
     let observations = logic.program.observe(event, at_us, inputs);
+    if observations.exceed_scan_limit() {
+        inputs.request_window_wait();
+    }
+
     let first =
         evaluation::evaluate_conditions(logic, event, at_us, &observations, &mut |_| false).hits().next()?;
     Some(logic.rule_position(first))
@@ -364,6 +368,9 @@ pub(super) fn assess<'p>(
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
+    if buffers.observations.exceed_scan_limit() && inputs.request_window_wait() {
+        return Err(Abort::Unavailable("the windows of a very large key are being built".to_string()));
+    }
 
     let extras = DecisionExtras {
         import: None,

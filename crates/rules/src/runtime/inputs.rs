@@ -180,6 +180,12 @@ impl<'a> StoreInputs<'a> {
         Ok(())
     }
 
+    /// Asks to run the transaction again after the unfinished windows are built. Returns whether it will be.
+    #[cold]
+    pub(crate) fn request_window_wait(&self) -> bool {
+        self.home.request_window_wait() || self.all.iter().any(|store| store.request_window_wait())
+    }
+
     /// Returns rows of `source` in the form in which a history's entity copy holds them, if it has one.
     pub(crate) fn copied_rows(
         &self,

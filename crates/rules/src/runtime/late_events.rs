@@ -26,8 +26,16 @@ use tollgate_storage::Timeline;
 /// The maximum number of recent decisions to reevaluate. This work adds to the late event's latency.
 const DECISIONS_MAX: usize = 32;
 
+/// The decisions to reevaluate for a late event.
+#[derive(Default)]
+pub(crate) struct LaterDecisions {
+    candidates: Vec<LaterDecision>,
+    /// Whether more than [`DECISIONS_MAX`] events are newer.
+    is_partial: bool,
+}
+
 /// A decision on an event that is newer than the late one.
-pub(crate) struct LaterDecision {
+struct LaterDecision {
     decided: IdentifiedDecision<'static>,
     /// That event's row, and the rows with the same timestamp that arrived after it.
     unseen: Vec<RowBuf>,
@@ -43,9 +51,9 @@ pub(crate) fn later_decisions(
     partitions: &Partitions<'_, '_>,
     home: usize,
     late: &StoredDecision<'_>,
-) -> Result<Vec<LaterDecision>, Abort> {
+) -> Result<LaterDecisions, Abort> {
     if !policy.outputs.alerts_if_late {
-        return Ok(Vec::new());
+        return Ok(LaterDecisions::default());
     }
 
     let store = partitions.store(home);
@@ -56,13 +64,13 @@ pub(crate) fn later_decisions(
     };
 
     let key = encoded(&late.event[policy.event.home], policy.sources.entities[0].key_type);
-    let rows = store.history_bytes(policy.event.table, &key).since(late.at_us).take(DECISIONS_MAX);
+    let rows = store.history_bytes(policy.event.table, &key).since(late.at_us).take(DECISIONS_MAX + 1);
     let time = |row| value(row, policy.event.time);
     let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
     let newer: Vec<_> = rows.take_while(|row| is_newer(*row)).collect();
 
     let mut found = Vec::new();
-    for (index, &row) in newer.iter().enumerate() {
+    for (index, &row) in newer.iter().take(DECISIONS_MAX).enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let id = policy.event.decision_id(&text_of(&id).unwrap_or_default());
         let Some(decided) = system_tables::decision_in(&policy.event, &policy.sources, store, &id)? else {
@@ -87,7 +95,7 @@ pub(crate) fn later_decisions(
         }
     }
 
-    Ok(found)
+    Ok(LaterDecisions { candidates: found, is_partial: newer.len() > DECISIONS_MAX })
 }
 
 /// Raises an alert for each decision that the late event would have changed. Call this after inserting the
@@ -96,7 +104,7 @@ pub(crate) fn alert_on_changes(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     home: usize,
-    candidates: Vec<LaterDecision>,
+    LaterDecisions { candidates, is_partial }: LaterDecisions,
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     debug_assert!(candidates.len() <= DECISIONS_MAX, "reevaluation must be bounded");
@@ -104,7 +112,7 @@ pub(crate) fn alert_on_changes(
     for later in candidates {
         // The rules may read the late event's row through an entity copy.
         partitions.deliver_copies()?;
-        let (mut evaluation, hits, observations) =
+        let (evaluation, hits, observations) =
             reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         let IdentifiedDecision { id, mut decision } = later.decided;
         let original = &decision.evaluation.action;
@@ -116,17 +124,36 @@ pub(crate) fn alert_on_changes(
             } else {
                 format!("{original} would have been {revised} if {late} had arrived on time")
             };
-            evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
             decision.extras.computed =
                 policy.logic.computed_values(&decision.event, decision.at_us, &observations)?;
 
             let finding = IdentifiedDecision { id, decision: StoredDecision { evaluation, ..decision } };
-            output_rows::alert(&policy.outputs, &mut partitions.at(home), &finding)?;
-            notifications::publish_finding(policy, partitions, home, &finding, "late_event")?;
+            raise(policy, partitions, home, finding, &message)?;
         }
     }
 
+    if is_partial {
+        let message = format!("Arrived late, and only the newest {DECISIONS_MAX} later events were checked");
+        let finding = IdentifiedDecision { id: late.id, decision: late.decision.clone() };
+        raise(policy, partitions, home, finding, &message)?;
+    }
+
     Ok(())
+}
+
+/// Raises an alert with `message` as its first reason.
+fn raise(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    home: usize,
+    mut finding: IdentifiedDecision<'_>,
+    message: &str,
+) -> Result<(), Abort> {
+    let reasons = &mut finding.decision.evaluation.reasons;
+    *reasons = std::iter::once(message).chain(reasons.iter()).collect();
+
+    output_rows::alert(&policy.outputs, &mut partitions.at(home), &finding)?;
+    notifications::publish_finding(policy, partitions, home, &finding, "late_event")
 }
 
 fn reevaluate<'p>(
