@@ -60,14 +60,16 @@ pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Res
     reply(submit_prepared(context, call.prepare(&context.router)?, Duration::MAX).await?).await
 }
 
-/// Submits a prepared call to its executor. Waits for queue space for `max_wait` or `HTTP_ADMISSION_MAX_MS`,
-/// whichever is shorter.
+/// Submits a prepared call to its executor. Waits for a flush if memory is short, and then for queue space
+/// for `HTTP_ADMISSION_MAX_MS`, but no longer than `max_wait` in total.
 pub(crate) async fn submit_prepared(
     context: &HttpContext,
     call: SingleCall<'_>,
     max_wait: Duration,
 ) -> Result<Pending, AdmissionError> {
-    let timeout = max_wait.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
+    let queue_wait = Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS);
+    let timeout = max_wait.min(context.router.flush_wait_max() + queue_wait);
+
     let submitted =
         tokio::time::timeout(timeout, call.submit_prepared(&context.router, &context.latency)).await;
     submitted.unwrap_or(Err(AdmissionError::Busy))

@@ -332,6 +332,11 @@ impl CallRouter {
             .map_err(|reason| ParameterError::value(&key.name, position, reason))
     }
 
+    /// Returns the longest time for which a write that is submitted now can wait for a flush.
+    pub fn flush_wait_max(&self) -> std::time::Duration {
+        self.backpressure.delay_max()
+    }
+
     /// Submits a batch to the executors. Waits while their queue is full, which applies backpressure to the
     /// client's socket.
     pub async fn submit(&self, mut batch: Batch, run_on: RunOn) -> Result<(), AdmissionError> {

@@ -56,6 +56,11 @@ impl Backpressure {
         allocator::live_bytes() >= self.wake_bytes.load(Relaxed)
     }
 
+    /// Returns the longest time for which `admit_write` waits if it is called now.
+    pub(crate) fn delay_max(&self) -> Duration {
+        if self.is_active() { DELAY_MAX } else { Duration::ZERO }
+    }
+
     /// Wakes the snapshot thread if necessary, and waits while memory is nearly exhausted.
     pub(crate) async fn admit_write(&self) {
         let mut waited = Duration::ZERO;
