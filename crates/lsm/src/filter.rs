@@ -17,6 +17,8 @@ const BITMAP_BYTES: usize = LINE_BYTES - 4;
 /// A lookup probes dozens of filters, so each needs a false positive rate below 0.1%.
 const PREFIXES_PER_LINE: usize = 28;
 const BITS_PER_PREFIX: usize = 10;
+/// Recent probes of one filter that show that the node serves lookups, unlike a follower or an idle node.
+const SERVING_PROBES_MIN: u64 = 1000;
 
 /// A part of a filter that fills one CPU cache line.
 #[derive(Clone, Copy)]
@@ -154,10 +156,17 @@ impl Engine {
         let tables: Vec<_> = registered.iter().filter_map(Weak::upgrade).collect();
         drop(registered);
 
+        let is_serving = tables.iter().any(|table| table.probes.load(Relaxed) >= SERVING_PROBES_MIN);
         let mut ranked = Vec::new();
         for table in tables.iter().filter(|table| table.filter_bytes() > 0) {
             let probes = table.probes.load(Relaxed);
-            table.probes.store(probes - probes.div_ceil(4), Relaxed);
+            if probes == 0 && is_serving {
+                // The workload has never used this filter, so recent rows make better use of its memory.
+                table.evict_filter();
+            }
+
+            // The count decays, but never returns to zero.
+            table.probes.store(probes - probes / 4, Relaxed);
 
             // Cached filters have an advantage, so that similar ones do not keep displacing each other.
             let weight = if table.filter.read().is_some() { 4 * probes + 1 } else { probes };

@@ -216,6 +216,23 @@ fn filters_exclude_new_prefixes_within_their_memory_limit() {
 }
 
 #[test]
+fn unused_filters_leave_memory_once_others_are_in_use() {
+    let mut fixture = Fixture::new(Sizes::DEFAULT);
+    for time in [0, 1_000_000] {
+        fixture.write(NO_CUTOFF, &(0..2_000).map(|entity| (key(entity, time), Some(vec![1]))).collect());
+    }
+    fixture.engine.balance_filters();
+    let all_bytes = fixture.engine.filter_bytes();
+    assert!(all_bytes > 0);
+
+    assert!((0..2_000_u32).all(|entity| fixture.tree.may_contain(&entity.to_be_bytes(), &(1..=i64::MAX))));
+    for _ in 0..50 {
+        fixture.engine.balance_filters();
+        assert_eq!(fixture.engine.filter_bytes(), all_bytes / 2);
+    }
+}
+
+#[test]
 fn neighboring_lookups_read_each_block_once() {
     let mut fixture = Fixture::new(Sizes::DEFAULT);
     fixture.write(NO_CUTOFF, &(0..2_000).map(|entity| (key(entity, 0), Some(vec![1; 20]))).collect());
