@@ -176,7 +176,8 @@ fn strictly_serializable_under_network_faults() {
 
 #[test]
 fn strictly_serializable_under_disk_and_clock_faults() {
-    const FAULTS: [Fault; 4] = [Fault::StalledDisk, Fault::LowDiskSpace, Fault::FullDisk, Fault::ClockAhead];
+    const FAULTS: [Fault; 5] =
+        [Fault::StalledDisk, Fault::LowDiskSpace, Fault::FullDisk, Fault::FailingDisk, Fault::ClockAhead];
 
     run_bank(
         Cluster::start(&faults::settings()),
@@ -188,9 +189,12 @@ fn strictly_serializable_under_disk_and_clock_faults() {
             cluster.wait_for_successor(leader);
             wait_for_writes();
 
-            let node = &cluster.nodes[leader];
+            let node = &mut cluster.nodes[leader];
             if fault == Fault::FullDisk {
                 node.wait_for_log("stalled until this condition ends: No space left");
+            } else if fault == Fault::FailingDisk {
+                assert_eq!(node.wait_for_exit().code(), Some(70), "{}", node.log());
+                node.restart();
             }
 
             faults::set(node, Fault::None);

@@ -63,7 +63,7 @@ fn full_output_pipe_blocks_neither_calls_nor_panics_nor_exits() {
 
     server.restart();
     let mut connection = server.connect();
-    faults::set(&server, Fault::FullDisk);
+    faults::set(&server, Fault::FailingDisk);
     assert!(connection.call("EVERYWHERE.insert", &[Value::Integer(1), Value::Varchar("a".into())]).is_err());
     assert_eq!(server.wait_for_exit().code(), Some(70));
 }

@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { NONE, STALLED_DISK, LOW_DISK_SPACE, FULL_DISK, CLOCK_AHEAD };
+enum { NONE, STALLED_DISK, LOW_DISK_SPACE, FULL_DISK, FAILING_DISK, CLOCK_AHEAD };
 
 static const char none = NONE;
 static const volatile char *fault = &none;
@@ -27,8 +27,9 @@ __attribute__((constructor)) static void map_fault(void) {
 
 static int sync_file(long call, int file) {
     while (*fault == STALLED_DISK) usleep(10000);
-    if (*fault != FULL_DISK) return syscall(call, file);
-    errno = ENOSPC;
+    char active = *fault;
+    if (active != FULL_DISK && active != FAILING_DISK) return syscall(call, file);
+    errno = active == FULL_DISK ? ENOSPC : EIO;
     return -1;
 }
 

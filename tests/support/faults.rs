@@ -13,6 +13,8 @@ pub(crate) enum Fault {
     LowDiskSpace,
     /// Syncs fail with `ENOSPC`.
     FullDisk,
+    /// Syncs fail with `EIO`.
+    FailingDisk,
     /// The system clock is two days ahead.
     ClockAhead,
 }
