@@ -58,6 +58,8 @@ pub struct Heartbeat {
     pub is_indexing: bool,
     /// If its disk is nearly full, the size of the entries that it still has space for.
     pub log_budget_bytes: Option<u64>,
+    /// Whether it ignores the leader's entries for lack of disk space.
+    pub is_skipping_entries: bool,
     /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).

@@ -326,7 +326,7 @@ impl Consensus {
             Frame::Raft(message) if message.asserts_leadership() && has_timed_out => {}
             // Appends would accumulate in memory while the log is stalled. The leader resends them.
             Frame::Raft(message) if message.is_append() && self.is_stalled(Component::Log) => {}
-            Frame::Raft(message) if message.is_append() && self.is_replication_paused() => {}
+            Frame::Raft(message) if message.is_append() && !self.admit_append(&message) => {}
             Frame::Raft(message) => self.step(message)?,
         }
 
@@ -410,6 +410,7 @@ impl Consensus {
             is_blocked: self.is_blocked(),
             is_indexing: self.storage.is_indexing,
             log_budget_bytes: self.storage.log_budget_bytes,
+            is_skipping_entries: self.storage.is_skipping_entries,
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,

@@ -117,10 +117,9 @@ impl Consensus {
         let is_low = self.ineligibility() == Some(Ineligibility::Space);
         let is_stalled = |member: u64| self.peers[&member].heartbeat.progress_problem().is_some();
         // A full follower needs the result of a deletion, and has no space for the entries that precede it.
-        let is_full = |member: u64| self.peers[&member].heartbeat.log_budget_bytes.is_some();
-        let is_paused = |member: u64| is_full(member) && self.full_quorum_member().is_none();
+        let is_skipping = |member: u64| self.peers[&member].heartbeat.is_skipping_entries;
         let is_awaited =
-            |member: u64| self.is_alive(member) && !is_paused(member) && !(is_low && is_stalled(member));
+            |member: u64| self.is_alive(member) && !is_skipping(member) && !(is_low && is_stalled(member));
         let is_needed =
             self.replica.peers().iter().any(|peer| peer.matched < index && is_awaited(peer.member));
         if is_needed && self.replica.appended_bytes() - since_bytes < RETAINED_FOR_FOLLOWER_BYTES_MAX {

@@ -2,8 +2,15 @@
 
 use bytes::Bytes;
 
-use super::{Consensus, Ineligibility};
-use crate::log::Position;
+use super::{Component, Consensus, Ineligibility};
+use crate::{log::Position, replica::RaftMessage};
+
+/// The size up to which a full member stores committed entries beyond its log budget. Its reserve covers
+/// them, and they may include the schema change that frees space.
+const SMALL_BACKLOG_BYTES_MAX: u64 = 256 << 10;
+
+/// The time for which the log must be stalled before a member may discard data files to resume it.
+const STALL_BEFORE_DISCARD_MS: u64 = 20_000;
 
 /// The condition of a member's partitions. Its log is separate, so it always votes and stores entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,6 +29,9 @@ pub(super) struct StorageState {
     pub(super) integrity: Integrity,
     pub(super) is_indexing: bool,
     pub(super) log_budget_bytes: Option<u64>,
+    /// The size of the committed entries that were admitted since the budget was set.
+    admitted_backlog_bytes: u64,
+    pub(super) is_skipping_entries: bool,
     pub(super) is_log_pinned: bool,
     pub(super) is_replacing_partition: bool,
 }
@@ -55,6 +65,8 @@ impl Consensus {
                                shorten a TTL, delete rows or enlarge the disk";
 
         self.storage.log_budget_bytes = bytes;
+        self.storage.admitted_backlog_bytes = 0;
+        self.storage.is_skipping_entries &= bytes.is_some();
         self.set_warning("disk", bytes.and(Some(WARNING)).filter(|_| !self.replica.is_leader()));
     }
 
@@ -80,13 +92,29 @@ impl Consensus {
                 .any(|peer| peer.is_alive(self.ticks) && peer.heartbeat.log_budget_bytes.is_some())
     }
 
-    /// Returns whether this member ignores new entries to save its remaining disk space. It does so only
-    /// while the others commit without it.
-    pub(super) fn is_replication_paused(&self) -> bool {
-        if self.storage.log_budget_bytes.is_none() {
-            return false;
+    /// Returns whether this member stores an append. If its disk is nearly full, it does so only while the
+    /// quorum needs it, and only if the entries fit.
+    pub(super) fn admit_append(&mut self, append: &RaftMessage) -> bool {
+        let Some(budget_bytes) = self.storage.log_budget_bytes else { return true };
+
+        // The leader limits new entries to the quorum's budget, but nothing limits those that were missed.
+        let backlog_bytes = append.committed_entry_bytes() as u64;
+        let remaining_bytes = budget_bytes.saturating_sub(self.storage.admitted_backlog_bytes);
+        let fits = backlog_bytes <= remaining_bytes.max(SMALL_BACKLOG_BYTES_MAX);
+        let is_admitted = fits && !self.can_others_commit();
+        if is_admitted {
+            self.storage.admitted_backlog_bytes += backlog_bytes;
         }
 
+        // An empty append shows nothing about whether the entries after it will fit.
+        if !is_admitted || append.entry_bytes() > 0 {
+            self.storage.is_skipping_entries = !is_admitted;
+        }
+        is_admitted
+    }
+
+    /// Returns whether a quorum of other members with enough disk space is committing entries.
+    fn can_others_commit(&self) -> bool {
         let voters = &self.replica.members().voters;
         let others = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
             peer.is_alive(self.ticks)
@@ -99,9 +127,16 @@ impl Consensus {
         others.clone().any(|peer| !peer.heartbeat.members.is_empty()) && others.count() > voters.len() / 2
     }
 
-    /// Returns whether this member's partitions are about to be replaced, and a quorum has intact copies.
+    /// Returns whether a quorum has intact copies of this member's partitions, and these are either about to
+    /// be replaced or [cannot advance](Self::is_log_stuck).
     pub fn may_discard_partitions(&self) -> bool {
-        self.snapshots.is_receiving() && self.has_healthy_quorum_of_followers()
+        (self.snapshots.is_receiving() || self.is_log_stuck()) && self.has_healthy_quorum_of_followers()
+    }
+
+    /// Returns whether the log has been stalled for so long that it is unlikely to resume by itself. Such a
+    /// member cannot respond to the leader, which therefore offers it no snapshot.
+    pub fn is_log_stuck(&self) -> bool {
+        self.progress.delay_ms(Component::Log) >= STALL_BEFORE_DISCARD_MS
     }
 
     /// Records whether a repaired partition is being swapped in. A leader ends its epoch for that time, but

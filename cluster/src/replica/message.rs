@@ -82,6 +82,12 @@ impl RaftMessage {
         self.0.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
+    /// Returns the size of the entries that a quorum has already stored.
+    pub(crate) fn committed_entry_bytes(&self) -> usize {
+        let committed = self.0.entries.iter().filter(|entry| entry.index <= self.0.commit);
+        committed.map(|entry| entry.data.len()).sum()
+    }
+
     /// Wraps a message for sending. Adds checksums to the entries that have none yet, such as those that Raft
     /// created or that were read from disk.
     pub(super) fn outgoing(mut message: Message) -> Self {

@@ -265,3 +265,27 @@ fn full_follower_stores_only_snapshots_until_the_quorum_needs_it() {
     assert!(committed(&nodes.0[2]) > leader_index);
     assert_eq!(nodes.0[0].consensus.full_quorum_member(), Some(("c".to_owned(), 100)));
 }
+
+#[test]
+fn full_follower_skips_a_backlog_that_does_not_fit_when_another_member_fills_up() {
+    let committed = |node: &Node| node.consensus.committed_and_last_index().0;
+    let mut nodes = Nodes::three();
+    let before = committed(&nodes.0[2]);
+
+    nodes.0[2].consensus.set_log_budget(Some(100));
+    let leader = &mut nodes.0[0].consensus;
+    leader.propose(leader.leader_epoch().unwrap(), vec![0; 900_000].into()).unwrap();
+    nodes.load(1);
+
+    nodes.0[1].consensus.set_log_budget(Some(1_000));
+    let leader_index = committed(&nodes.0[0]);
+    nodes.load(3);
+    assert!(committed(&nodes.0[0]) > leader_index, "the member that is up to date keeps storing entries");
+    assert_eq!(committed(&nodes.0[2]), before);
+
+    // The leader does not retain its log for a member that skips it.
+    let snapshot_index = committed(&nodes.0[0]);
+    nodes.0[0].consensus.record_snapshots(snapshot_index, Some(snapshot_index));
+    nodes.load(3);
+    assert!(committed(&nodes.0[2]) >= snapshot_index);
+}

@@ -90,3 +90,23 @@ fn full_follower_discards_outdated_files_and_recovers_from_a_crash_without_them(
     cluster::transfer(leader, &name);
     assert_rows(follower, "notes", 50);
 }
+
+#[test]
+fn follower_with_a_stuck_log_discards_a_partition_and_is_repaired() {
+    let mut cluster = Cluster::start(&Settings { partitions: 1, ..faults::settings() });
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let name = follower.to_string();
+    let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, follower]).unwrap();
+    fill(leader);
+    snapshot(follower);
+
+    faults::set(follower, Fault::FullDisk);
+    succeed(leader, "/api/v1/sql", &json!({ "sql": SHORTER_TTL }));
+    follower.wait_for_log("discarding outdated data files");
+
+    faults::set(follower, Fault::None);
+    follower.wait_for_log("intact again");
+    cluster::transfer(leader, &name);
+    assert_rows(follower, "notes", 50);
+}

@@ -158,6 +158,11 @@ impl DiskSpace {
         self.limit_bytes > 0 && self.headroom_bytes() == 0
     }
 
+    /// Returns whether the WAL has nearly used up the reserve, on the same volume as the data files.
+    pub(super) fn is_shared_reserve_depleted(&self) -> bool {
+        Arc::ptr_eq(&self.data, &self.log) && self.log.is_depleted()
+    }
+
     /// Returns how much may be logged before the next check, such that a snapshot still fits afterward.
     pub fn log_budget_bytes(&self) -> u64 {
         // Even a full disk admits a `TRUNCATE`, which the reserve covers.

@@ -171,6 +171,7 @@ impl Snapshots {
         }
 
         self.source.space.refill_reserve();
+        self.resume_stuck_log();
 
         // Writes are rejected, so any new entry is likely to be a deletion or a cutoff.
         let state = &self.reclaim;
@@ -189,6 +190,25 @@ impl Snapshots {
             if is_first || self.source.board.log.lock().stats.bytes > GAIN_BYTES_MIN / 2 {
                 let (reply, _) = crossbeam::channel::bounded(1);
                 self.source.replication.send_to_log(log_thread::Request::Seal(reply));
+            }
+        }
+    }
+
+    /// Discards one partition if the WAL has used up the reserve, and the other members are healthy. The node
+    /// could otherwise neither vote nor learn that the data has shrunk.
+    fn resume_stuck_log(&mut self) {
+        let is_stuck = |consensus: &Consensus| consensus.is_log_stuck() && consensus.may_discard_partitions();
+
+        // If the first partition did not help, another program is taking the space.
+        if self.source.space.is_shared_reserve_depleted()
+            && self.source.replication.read(is_stuck)
+            && self.source.board.failed_partitions().is_empty()
+        {
+            for partition in 0..self.source.config.partitions {
+                match self.discard(partition, &[]) {
+                    Ok(()) => return,
+                    Err(error) => tracing::debug!(partition, "cannot discard data files: {error:#}"),
+                }
             }
         }
     }
