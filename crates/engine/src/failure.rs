@@ -63,13 +63,13 @@ impl Failure {
 
     /// Creates the failure of a write that is rejected because of `shortage`.
     pub fn no_space(shortage: &str) -> Failure {
-        let remedy = "delete rows, shorten a TTL, drop a table or add capacity";
+        let remedy = "delete rows, shorten a TTL, drop an unused table or add capacity";
         Failure::new(FailureKind::NoSpace, format!("writes are temporarily rejected: {shortage}; {remedy}"))
     }
 
     /// Creates the failure of a transaction whose effects could fill the disk.
     pub(crate) fn no_log_space(bytes: usize) -> Failure {
-        let remedy = "shorten a TTL, drop a table, change fewer rows at a time or add capacity";
+        let remedy = "shorten a TTL, drop an unused table, change fewer rows at a time or add capacity";
         Failure::new(
             FailureKind::NoSpace,
             format!("the disk is too full to log {bytes} bytes of changes; {remedy}"),
