@@ -21,6 +21,7 @@ use tollgate_api_http_admin::{
     },
     versions::VersionReference,
 };
+use tollgate_client::ClientError;
 use tollgate_node::settings::packs;
 use tollgate_schema::duration;
 use tollgate_sys::clock;
@@ -224,7 +225,8 @@ impl Change {
             Change::Rollback { pack, to, attribution } => {
                 let to = to.map(VersionReference::Text);
                 let request = RollbackRequest { to, author: attribution.author(), note: attribution.reason };
-                finish_deployment(&pack.api, pack.api.post(&pack.path("rollback"), &request)?)
+                let result = pack.api.post(&pack.path("rollback"), &request).map_err(unknown_outcome)?;
+                finish_deployment(&pack.api, result)
             }
             Change::Pending { pack, cancel } => pending::run(&pack.api, &pack.path("pending"), cancel),
             Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, history),
@@ -251,7 +253,8 @@ impl Deploy {
             force: self.force,
             skip_tests: self.skip_tests,
         };
-        let result: DeployResult = self.local.api.post(&self.local.path(&[]), &request)?;
+        let result: DeployResult =
+            self.local.api.post(&self.local.path(&[]), &request).map_err(unknown_outcome)?;
 
         if let Err(error) = pull::record_base(&self.local.directory, &result.ruleset) {
             eprintln!(
@@ -281,6 +284,17 @@ fn print_warnings(warnings: &[String]) {
         let lines: Vec<_> = warning.lines().map(sanitized).collect();
         eprintln!("warning: {}", lines.join("\n"));
     }
+}
+
+/// Explains that a deployment can outlive the connection that requested it.
+fn unknown_outcome(error: anyhow::Error) -> anyhow::Error {
+    if !matches!(error.downcast_ref(), Some(ClientError::Lost { .. })) {
+        return error;
+    }
+
+    error.context(
+        "the deployment may still take effect; check `tollgate rules pending` and `tollgate rules history`",
+    )
 }
 
 /// Waits for a deployment if it is pending, and prints its result.
