@@ -123,8 +123,8 @@ impl Progress for Job {
 
         // A flush briefly needs additional memory, so pause before concluding that the job does not fit.
         let started = clock::now();
-        while !self.frees_space && self.is_memory_low() {
-            if started.elapsed() >= MEMORY_WAIT_MAX {
+        while !self.frees_space && (self.is_memory_low() || self.blocks_writes()) {
+            if started.elapsed() >= MEMORY_WAIT_MAX || self.blocks_writes() {
                 return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
             }
 
@@ -183,6 +183,14 @@ impl Job {
         let tier = *self.service.board.disk_tier.lock();
         let used_bytes = usage.used_bytes(limit).saturating_sub(tier.cache_bytes + tier.unflushed_bytes);
         used_bytes > usage::memory_max(usage, limit) / 10 * 9
+    }
+
+    /// Returns whether the node rejects writes at its memory limit. Decisions then need the job's memory.
+    fn blocks_writes(&self) -> bool {
+        let usage = self.service.process.usage();
+        let limit = self.service.config.limits.memory_bytes;
+        self.service.router.writes_refused().is_some()
+            && usage.used_bytes(limit) > usage::memory_max(usage, limit) / 20 * 19
     }
 
     /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
