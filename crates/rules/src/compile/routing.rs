@@ -97,6 +97,11 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
 
         debug_assert!(routing.keys.contains(&policy.event.home), "a decision locks its event's partition");
         policy.trigger.routing = routing;
+
+        // Timers lock all partitions, so delayed rules need no other routing.
+        for follow_up in &mut policy.follow_ups {
+            follow_up.rules.trigger.routing.indexed = indexed_reads(&follow_up.rules);
+        }
     }
 }
 
