@@ -95,7 +95,13 @@ impl Recovery<'_> {
                     return Err(error);
                 }
 
-                tracing::error!(partition = id, "cannot recover a partition: {}", error.root_cause());
+                // The error for a missing snapshot advises a restore, which this node does not need.
+                let cause = if lacks_snapshot {
+                    "its snapshots are corrupt or missing".to_string()
+                } else {
+                    error.root_cause().to_string()
+                };
+                tracing::error!(partition = id, "cannot recover a partition, and will repair it: {cause}");
                 return Ok((self.failed_partition(id, log, through_index), None, report));
             }
 
