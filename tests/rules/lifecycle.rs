@@ -178,7 +178,7 @@ fn casework_commands_act_on_one_customer() {
     assert_eq!(spend(&server, 1, 3, 1), "BLOCK");
 
     analyst.rules(&server, "erase wallet wallet w1", "SPENDS: 3 deleted");
-    analyst.rules(&server, "erase wallet wallet W1 --keep-files", "NO rows found");
+    analyst.rules(&server, "erase wallet wallet W1 --keep-files", "no rows found");
     assert_eq!(spend(&server, 1, 3, 1), "PASS");
 
     for (key, balance) in [("a", 5), ("a", 5), ("b", 10)] {

@@ -352,7 +352,7 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
     let mut text: String =
         result.deleted.iter().map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
     text += if text.is_empty() {
-        "NO rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
+        "no rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
     } else {
         "verified that no matching rows remain in the pack's tables\n"
     };
