@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { NONE, STALLED_DISK, LOW_DISK_SPACE, FULL_DISK, FAILING_DISK, CLOCK_AHEAD };
+enum { NONE, STALLED_DISK, TIGHT_DISK_SPACE, LOW_DISK_SPACE, FULL_DISK, FAILING_DISK, CLOCK_AHEAD };
 
 static const char none = NONE;
 static const volatile char *fault = &none;
@@ -39,6 +39,7 @@ int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
 int statvfs(const char *path, struct statvfs *stats) {
     int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
     int outcome = real(path, stats);
+    if (*fault == TIGHT_DISK_SPACE) stats->f_bavail = (1152ul << 20) / stats->f_frsize;
     if (*fault == LOW_DISK_SPACE) stats->f_bavail = 1;
     return outcome;
 }

@@ -9,6 +9,8 @@ pub(crate) enum Fault {
     None,
     /// Syncs block until the fault is cleared.
     StalledDisk,
+    /// The file system reports 1.125 GiB of free space, slightly above the default limit.
+    TightDiskSpace,
     /// The file system reports one free block.
     LowDiskSpace,
     /// Syncs fail with `ENOSPC`.

@@ -148,6 +148,13 @@ impl DiskSpace {
         )
     }
 
+    /// Returns whether a background build can write more rows and still leave space for decisions. The rows
+    /// that it has logged take their space only at the next snapshot.
+    pub fn admits_builds(&self) -> bool {
+        self.available_bytes()
+            > self.snapshot_bytes.load(Relaxed).min(self.limit_bytes) + self.limit_bytes / 4
+    }
+
     /// Returns the space that can be used before the node [is critical](Self::is_critical).
     pub(super) fn headroom_bytes(&self) -> u64 {
         self.bytes_above(self.critical_bytes(), self.limit_bytes / 2)

@@ -170,7 +170,8 @@ pub struct DeploymentProgress {
     pub author: Option<String>,
     /// The time of the request.
     pub requested_at: String,
-    /// One of `building indexes`, `building entity copies`, `activating` and `failed`.
+    /// One of `building indexes`, `building entity copies`, `waiting for disk space`, `activating` and
+    /// `failed`.
     pub phase: String,
     /// The number of rows that the phase has processed.
     pub rows_done: u64,

@@ -15,7 +15,7 @@ use tollgate_registry::{
     Registry,
     schema_change::{
         SchemaChange,
-        builds::{PendingDeployment, Request},
+        builds::{Builds, PendingDeployment, Request},
     },
 };
 use tollgate_rules::{compile::shadow, deploy::deployments::DeploymentProgress};
@@ -30,6 +30,9 @@ const TICK: Duration = Duration::from_millis(250);
 
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// The time for which the node may reject writes before the builds are dropped to free their space.
+const SHORTAGE_MAX: Duration = Duration::from_secs(5);
+
 /// The number of attempts at an activation whose error may or may not be permanent.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -42,7 +45,20 @@ pub async fn progress(
     pack: &str,
 ) -> Result<Option<DeploymentProgress>, SchemaRejection> {
     let builds = service.schema_changes.builds().await?;
-    Ok(builds.find(pack).map(|pending| builds.describe(pending)))
+    Ok(builds.find(pack).map(|pending| describe(service, &builds, pending)))
+}
+
+fn describe(service: &RulesService, builds: &Builds, pending: &PendingDeployment) -> DeploymentProgress {
+    let mut progress = builds.describe(pending);
+    if is_building(builds, pending) && !service.disk_tier.space.admits_builds() {
+        progress.phase = "waiting for disk space".to_string();
+    }
+
+    progress
+}
+
+fn is_building(builds: &Builds, pending: &PendingDeployment) -> bool {
+    pending.error.is_none() && !builds.is_ready(pending)
 }
 
 /// Removes the pending or failed deployment of a pack, and returns it.
@@ -121,9 +137,19 @@ pub(super) async fn wait(
 pub(super) async fn run(service: &RulesService) {
     let mut was_busy = false;
     let mut attempts = Attempts::new();
+    let mut shortage_since = None;
     loop {
         let next_change = service.schema_changes.next_change();
-        match advance(service, &mut was_busy, &mut attempts).await {
+        let is_short = was_busy && service.router.writes_refused().is_some();
+        shortage_since = is_short.then(|| shortage_since.unwrap_or_else(clock::now));
+
+        let outcome = if shortage_since.take_if(|since| since.elapsed() >= SHORTAGE_MAX).is_some() {
+            abandon_builds(service).await
+        } else {
+            advance(service, &mut was_busy, &mut attempts).await
+        };
+
+        match outcome {
             Ok(()) if was_busy => {}
             Ok(()) => next_change.await,
             Err(SchemaRejection::Call(error)) if error.is_temporary() => sleep(TICK).await,
@@ -133,6 +159,23 @@ pub(super) async fn run(service: &RulesService) {
             }
         }
     }
+}
+
+/// Fails the deployments that are still building, so that decisions get their memory and disk space.
+async fn abandon_builds(service: &RulesService) -> Result<(), SchemaRejection> {
+    let Some(shortage) = service.router.writes_refused() else { return Ok(()) };
+    let error = format!(
+        "the new indexes and entity copies were dropped, because writes were rejected ({shortage}); free \
+         space or add capacity, and deploy again"
+    );
+
+    let builds = service.schema_changes.builds().await?;
+    for pending in builds.pending.iter().filter(|pending| is_building(&builds, pending)) {
+        apply(service, Request::Fail { pending: pending.clone(), error: error.clone() }).await?;
+        tracing::error!(pack = pending.pack, "the pending deployment failed: {error}");
+    }
+
+    Ok(())
 }
 
 /// Works for about one tick, and sets `was_busy` to whether there was anything to do or to wait for.
@@ -150,7 +193,7 @@ async fn advance(
 
     let builds = service.schema_changes.builds().await?;
     *service.board.deployments.lock() =
-        builds.pending.iter().map(|pending| builds.describe(pending)).collect();
+        builds.pending.iter().map(|pending| describe(service, &builds, pending)).collect();
 
     // A member that was down during a build can be elected before it has caught up on it.
     let registry = service.router.registry();
@@ -177,8 +220,10 @@ async fn advance(
         }
     }
 
+    // Only a deployment can wait for space. Without one, the work is for the active rules or for expiry.
+    let is_optional = builds.pending.iter().any(|pending| is_building(&builds, pending));
     let started = clock::now();
-    while !service.router.is_refusing() {
+    while !service.router.is_refusing() && (!is_optional || service.disk_tier.space.admits_builds()) {
         match service.schema_changes.backfill().await? {
             // Leave at least half of the time to clients.
             Backfill::Advanced(held) => sleep(held).await,
