@@ -183,11 +183,8 @@ fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usiz
             return (durable, done + 1);
         }
 
-        let preallocator = opened.writer.preallocator();
-        if done % 5 == 2
-            && preallocator.is_low()
-            && preallocator.begin(disk).and_then(NewSpare::fill).is_err()
-        {
+        let preallocator = opened.writer.preallocator(Arc::new(disk.clone()));
+        if done % 5 == 2 && preallocator.is_low() && preallocator.begin().and_then(NewSpare::fill).is_err() {
             return (if durability == Durability::Sync { done + 1 } else { durable }, done + 1);
         }
 

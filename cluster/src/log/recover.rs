@@ -311,7 +311,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     }
 
     while spares.ready_count() < config.spares_at_open {
-        spares.begin(&*disk, config.segment_bytes)?.fill()?;
+        spares.begin(disk.clone(), config.segment_bytes)?.fill()?;
     }
 
     let writer = LogWriter::new(config, metadata, spares, receipt);

@@ -85,11 +85,11 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    pub(super) fn begin(self: &Arc<Self>, disk: &dyn Disk, segment_bytes: u64) -> Result<NewSpare, LogError> {
+    pub(super) fn begin(self: &Arc<Self>, disk: Arc<dyn Disk>, bytes: u64) -> Result<NewSpare, LogError> {
         let number = self.new_number();
         let path = self.path(number);
         let file = disk.create(&path).map_err(LogError::io("create", &path))?;
-        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
+        Ok(NewSpare { spares: self.clone(), disk, number, file, unwritten: 0..bytes })
     }
 
     /// Durably creates a segment from a spare, or from a new empty file if no spare is ready.
@@ -109,7 +109,7 @@ impl SparePool {
 
         let path = self.directory.join(segment_name(header.number));
         self.disk.rename(&spare_path, &path).map_err(LogError::io("rename", &spare_path))?;
-        self.sync_directory()?;
+        self.sync_directory(&*self.disk)?;
         Ok(file)
     }
 
@@ -118,7 +118,7 @@ impl SparePool {
         let number = self.new_number();
         let path = self.directory.join(segment_name(segment));
         self.disk.rename(&path, &self.path(number)).map_err(LogError::io("rename", &path))?;
-        self.sync_directory()?;
+        self.sync_directory(&*self.disk)?;
         // Only now may the file be overwritten: a crash can no longer bring back its old name.
         self.pool().ready.push(number);
         Ok(())
@@ -131,12 +131,14 @@ impl SparePool {
     }
 
     /// Durably removes the discarded spares.
-    pub(super) fn remove_discarded(&self) -> Result<(), LogError> {
+    pub(super) fn remove_discarded(&self, disk: &dyn Disk) -> Result<(), LogError> {
         // The lock is released during each removal, so that the log thread does not wait for it.
         loop {
-            let Some(number) = self.pool().discarded.last().copied() else { return self.sync_directory() };
+            let Some(number) = self.pool().discarded.last().copied() else {
+                return self.sync_directory(disk);
+            };
             let path = self.path(number);
-            self.disk.remove(&path).map_err(LogError::io("remove", &path))?;
+            disk.remove(&path).map_err(LogError::io("remove", &path))?;
             self.pool().discarded.retain(|other| *other != number);
         }
     }
@@ -145,11 +147,11 @@ impl SparePool {
     pub(super) fn remove(&self, segment: u64) -> Result<(), LogError> {
         let path = self.directory.join(segment_name(segment));
         self.disk.remove(&path).map_err(LogError::io("remove", &path))?;
-        self.sync_directory()
+        self.sync_directory(&*self.disk)
     }
 
-    fn sync_directory(&self) -> Result<(), LogError> {
-        self.disk.sync_dir(&self.directory).map_err(LogError::io("sync", &self.directory))
+    fn sync_directory(&self, disk: &dyn Disk) -> Result<(), LogError> {
+        disk.sync_dir(&self.directory).map_err(LogError::io("sync", &self.directory))
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -160,6 +162,7 @@ impl SparePool {
 /// A spare segment that is being filled with zeros. Dropping it before it is complete removes the file.
 pub struct NewSpare {
     spares: Arc<SparePool>,
+    disk: Arc<dyn Disk>,
     number: u64,
     file: Arc<dyn DiskFile>,
     unwritten: Range<u64>,
@@ -194,7 +197,7 @@ impl NewSpare {
         write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
         self.file.sync().map_err(LogError::io("sync", &path))?;
         if to == end {
-            self.spares.sync_directory()?;
+            self.spares.sync_directory(&*self.disk)?;
             self.spares.pool().ready.push(self.number);
         }
 
@@ -207,7 +210,7 @@ impl Drop for NewSpare {
     fn drop(&mut self) {
         if !self.unwritten.is_empty() {
             // If removal fails, the next startup removes the file.
-            let _ = self.spares.disk.remove(&self.spares.path(self.number));
+            let _ = self.disk.remove(&self.spares.path(self.number));
         }
     }
 }
@@ -225,13 +228,13 @@ mod tests {
         disk.create_dir(directory).unwrap();
 
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
-        let half = pool.begin(&*disk, 1 << 20).unwrap().fill_step().unwrap();
+        let half = pool.begin(disk.clone(), 1 << 20).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
 
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
 
-        pool.begin(&*disk, 1 << 20).unwrap().fill().unwrap();
+        pool.begin(disk.clone(), 1 << 20).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 

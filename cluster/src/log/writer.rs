@@ -234,10 +234,11 @@ impl LogWriter {
         }
     }
 
-    /// Returns a handle for preallocating spare segments on another thread.
+    /// Returns a handle for preallocating spare segments on another thread. It has its own `disk`, because
+    /// the log's may wait for space that only that thread can free.
     #[must_use]
-    pub fn preallocator(&self) -> SegmentPreallocator {
-        SegmentPreallocator { spares: self.spares.clone(), config: self.config.clone() }
+    pub fn preallocator(&self, disk: Arc<dyn Disk>) -> SegmentPreallocator {
+        SegmentPreallocator { spares: self.spares.clone(), disk, config: self.config.clone() }
     }
 
     fn poison_on_error(
@@ -405,6 +406,7 @@ impl LogWriter {
 #[derive(Clone)]
 pub struct SegmentPreallocator {
     spares: Arc<SparePool>,
+    disk: Arc<dyn Disk>,
     config: LogConfig,
 }
 
@@ -429,23 +431,23 @@ impl SegmentPreallocator {
 
     /// Removes the spares that [`LogWriter::seal`] set aside. This is too slow to run on the log thread.
     pub fn remove_discarded(&self) -> Result<(), LogError> {
-        self.spares.remove_discarded()
+        self.spares.remove_discarded(&*self.disk)
     }
 
     /// Removes all spares to free disk space.
     pub fn remove_all(&self) -> Result<(), LogError> {
         self.spares.discard_all();
-        self.spares.remove_discarded()
+        self.remove_discarded()
     }
 
-    /// Starts preallocating a spare segment through `disk`. The log's own handle may wait for free space.
+    /// Starts preallocating a spare segment.
     ///
     /// # Errors
     ///
     /// Fails if the file cannot be created. Unlike other log errors, this is not fatal: without a spare, the
     /// writer creates the segment itself.
-    pub fn begin(&self, disk: &dyn Disk) -> Result<NewSpare, LogError> {
-        self.spares.begin(disk, self.config.segment_bytes)
+    pub fn begin(&self) -> Result<NewSpare, LogError> {
+        self.spares.begin(self.disk.clone(), self.config.segment_bytes)
     }
 }
 

@@ -547,7 +547,7 @@ fn snapshot_source(core: &Core, writer: &LogWriter, space: Arc<DiskSpace>) -> Sn
         executors: core.executors.clone(),
         board: core.board.clone(),
         replication: core.replication.clone(),
-        spares: writer.preallocator(),
+        spares: writer.preallocator(space.disk(Writer::Background)),
         space,
         backpressure: core.router.backpressure.clone(),
         tiered_tables: Box::new(tiered_tables),

@@ -100,13 +100,15 @@ fn follower_with_a_stuck_log_discards_a_partition_and_is_repaired() {
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, follower]).unwrap();
     fill(leader);
     snapshot(follower);
+    let transfers = |follower: &Server| follower.log().matches("received data files").count();
+    let earlier_transfers = transfers(follower);
 
     faults::set(follower, Fault::FullDisk);
     succeed(leader, "/api/v1/sql", &json!({ "sql": SHORTER_TTL }));
     follower.wait_for_log("discarding outdated data files");
 
     faults::set(follower, Fault::None);
-    follower.wait_for_log("intact again");
+    wait::until_true(|| transfers(follower) > earlier_transfers).unwrap();
     cluster::transfer(leader, &name);
     assert_rows(follower, "notes", 50);
 }

@@ -559,7 +559,7 @@ mod tests {
         let (replication, executors) = replication::tests::single_node(opened.take_group(GROUP), log);
         let source = SnapshotSource {
             replication,
-            spares: opened.writer.preallocator(),
+            spares: opened.writer.preallocator(disk.clone()),
             space: Arc::default(),
             config: Arc::new(Config { partitions: 1, ..config }),
             executors,

@@ -63,7 +63,7 @@ impl Snapshots {
             spare =
                 spare.filter(|spare| !preallocator.is_full() && available_bytes > spare.remaining_bytes());
             if spare.is_none() && is_wanted() && available_bytes > preallocator.segment_bytes() {
-                spare = Some(preallocator.begin(&*self.files.directory.disk)?);
+                spare = Some(preallocator.begin()?);
             }
 
             // While writes wait for a flush, this thread and the disk are needed for that flush.
