@@ -5,6 +5,7 @@ use crate::{
     value::{
         ConvertError, Decimal, Value, convert,
         decimal::DECIMAL_SCALE,
+        round_to_decimal,
         timestamp::{MICROS_PER_DAY, parse_iso8601},
     },
 };
@@ -91,9 +92,10 @@ impl DeclaredType {
             (Refinement::Time(_), Value::Varchar(text)) => parse_iso8601(&format!("1970-01-01 {text}")),
             _ => None,
         };
-        let value = match time_of_day {
-            Some(micros) => Value::Timestamp(micros),
-            None => convert(value, self.storage)?,
+        let value = match (time_of_day, refinement) {
+            (Some(micros), _) => Value::Timestamp(micros),
+            (None, Refinement::Numeric { scale, .. }) => round_to_decimal(value, scale.into())?,
+            (None, _) => convert(value, self.storage)?,
         };
 
         refinement

@@ -14,6 +14,7 @@ use crate::types::Type;
 pub use arithmetic::{ArithmeticError, ArithmeticOp, arithmetic, float, integer_arithmetic};
 pub use convert::{
     ConvertError, check_binary_length, check_text_length, convert, decode_hex, parse_boolean, parse_uuid,
+    round_to_decimal,
 };
 pub use order::{compare, compare_floats};
 

@@ -18,6 +18,40 @@ fn call(server: &Server, procedure: &str, values: &[&str]) -> String {
 }
 
 #[test]
+fn numeric_without_a_scale_rejects_excess_digits_on_every_path() {
+    let server = Server::with(&Settings::default());
+    let mut client = PostgresClient::connect(server.postgres);
+    client.query("CREATE TABLE ledger (id int PRIMARY KEY, balance numeric, fee numeric(4, 2))");
+    client.query(
+        "CREATE PROCEDURE debit(amount numeric) LANGUAGE plpgsql AS $$ BEGIN
+         UPDATE ledger SET balance = balance - amount; END $$",
+    );
+    client.query("INSERT INTO ledger VALUES (1, 10.0 / 4, 1.0049999999999999)");
+
+    for statement in [
+        "INSERT INTO ledger VALUES (2, 0.0000000000005)",
+        "INSERT INTO ledger SELECT 2, 5e-13::float8",
+        "INSERT INTO ledger VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET balance = ledger.balance / 3",
+        "UPDATE ledger SET balance = balance / 3",
+        "CALL debit(0.0000000000005)",
+        "ALTER TABLE ledger ADD COLUMN dust numeric DEFAULT 0.0000000000005",
+    ] {
+        let reply = client.query(statement);
+        assert!(reply.contains("more than the 12 decimal places"), "{statement}: {reply}");
+    }
+
+    for balance in ["0.0000000000005", "5e-13", "\"0.0000000000005\""] {
+        let body = format!(r#"{{"parameters": [2, {balance}, null]}}"#);
+        let reply = server.post("/api/v1/procedures/LEDGER.insert", &body);
+        assert!(reply.body.contains("more than the 12 decimal places"), "{}", reply.body);
+    }
+
+    client.query("UPDATE ledger SET balance = round(balance / 3, 12)");
+    let stored = client.query("SELECT count(*) OVER (), balance::text, fee::text FROM ledger");
+    assert!(stored.contains("1|0.833333333333|1.00"), "{stored}");
+}
+
+#[test]
 fn procedures_obey_types_and_constraints_after_restart() {
     let mut server = Server::with(&Settings::default());
     let created = PostgresClient::connect(server.postgres).query(

@@ -411,8 +411,8 @@ impl ColumnMapping {
     #[inline]
     fn value(&self, text: Option<&str>, conversion: Conversion, field: &Parameter) -> Result<Value, String> {
         match (text, conversion) {
-            (None, Conversion::Value) => Ok(Value::Null),
-            (Some(text), Conversion::Value)
+            (None, Conversion::Value | Conversion::Round) => Ok(Value::Null),
+            (Some(text), Conversion::Value | Conversion::Round)
                 if is_null_marker(text) && !matches!(field.column_type, Type::Varchar { .. }) =>
             {
                 Ok(Value::Null)

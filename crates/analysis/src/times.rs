@@ -3,6 +3,7 @@
 use jiff::fmt::strtime;
 use tollgate_schema::value::{
     Decimal,
+    decimal::DECIMAL_SCALE,
     timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, parse_iso8601},
 };
 
@@ -18,7 +19,7 @@ const TIME_FORMATS: [&str; 5] = [" %H:%M:%S%.f", " %H:%M", "", " %H:%M:%S%.f %z"
 pub fn parse_time(text: &str) -> Option<i64> {
     parse_plain(text.as_bytes()).or_else(|| {
         let text = text.trim().trim_end_matches(" UTC");
-        if let Ok(number) = text.parse::<Decimal>() {
+        if let Ok(number) = Decimal::parse_rounded(text, DECIMAL_SCALE) {
             return parse_epoch(number);
         }
 

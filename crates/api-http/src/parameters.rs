@@ -305,7 +305,7 @@ mod tests {
             ("1.14", Type::Float, Some(Value::Float(1.14))),
             ("1e999", Type::Float, None),
             ("125e-2", Type::Decimal, decimal("1.25")),
-            ("123456789012.1234567890125", Type::Decimal, decimal("123456789012.123456789013")),
+            ("123456789012.1234567890125", Type::Decimal, None),
             ("1e26", Type::Decimal, None),
             (r#""\u00e9\n""#, VARCHAR_DEFAULT, Some(Value::from("é\n"))),
             ("{}", VARCHAR_DEFAULT, None),

@@ -76,7 +76,7 @@ pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Deco
         unit_us: match input.conversion {
             Conversion::Seconds => 1_000_000,
             Conversion::Milliseconds => 1_000,
-            Conversion::Value | Conversion::Given | Conversion::Bin => 1,
+            Conversion::Value | Conversion::Given | Conversion::Bin | Conversion::Round => 1,
         },
     });
 

@@ -5,13 +5,16 @@ use crate::{
     text::put_hex,
 };
 use apache_avro::Uuid;
-use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive, num_bigint::BigInt};
+use bigdecimal::{BigDecimal, num_bigint::BigInt};
 use serde_json::Value as Json;
 use tollgate_schema::{
     codec::ParamWriter,
     timestamp,
     types::Type,
-    value::{Decimal, Value, decimal::DECIMAL_SCALE},
+    value::{
+        Decimal, Value,
+        decimal::{DECIMAL_SCALE, DecimalError},
+    },
 };
 
 /// Limits on a decimal, because the time to rescale or print it is quadratic in its size.
@@ -79,19 +82,20 @@ impl Item {
             (Item::Boolean(_), _) => Err(format!("cannot convert a boolean to {target}")),
             (Item::Integer(number), Type::Timestamp) => parameter.timestamp(*number, writer),
             (Item::Integer(number), _) => parameter.integer(*number, writer),
+            (Item::Float(number), Type::Decimal) if number.is_finite() => {
+                parameter.string(&decimal_text(*number), writer)
+            }
             (Item::Float(number), _) if number.is_finite() || target == Type::Float => {
                 parameter.converted(&Value::Float(*number), writer)
             }
             (Item::Float(number), _) => Err(format!("cannot convert {number} to {target}")),
             (Item::Decimal(number), _) => parameter.converted(&Value::Decimal(*number), writer),
-            (Item::WideDecimal(number), Type::Float | Type::Varchar { .. }) => {
+            (Item::WideDecimal(number), Type::Float | Type::Decimal | Type::Varchar { .. }) => {
                 parameter.text(number.to_plain_string().as_bytes(), writer)
             }
-            (Item::WideDecimal(number), Type::Decimal) if parameter.sql_type.is_some() => {
-                parameter.string(&number.to_plain_string(), writer)
-            }
             (Item::WideDecimal(number), _) => {
-                parameter.converted(&Value::Decimal(round(number, target)?), writer)
+                let exact = number.to_plain_string().parse().map_err(|_| out_of_range(target))?;
+                parameter.converted(&Value::Decimal(exact), writer)
             }
             // An integer parameter receives the raw value, without unit conversion.
             (Item::Timestamp { written, .. }, _) if target.is_integer() => {
@@ -127,6 +131,7 @@ impl Item {
             (Item::Boolean(value), _) => value.to_string(),
             (Item::Integer(number), Type::Varchar { .. }) => format!("\"{number}\""),
             (Item::Integer(number), _) => number.to_string(),
+            (Item::Float(number), Type::Decimal) if number.is_finite() => decimal_text(*number),
             (Item::Float(number), _) if number.is_finite() && target != Type::Float => format!("{number:?}"),
             (Item::Float(number), _) => format!("\"{number:?}\""),
             (Item::Decimal(number), Type::Varchar { .. }) => format!("\"{number}\""),
@@ -134,7 +139,7 @@ impl Item {
             (Item::WideDecimal(number), Type::Float | Type::Varchar { .. }) => {
                 format!("\"{}\"", number.to_plain_string())
             }
-            (Item::WideDecimal(number), _) => round(number, target)?.to_string(),
+            (Item::WideDecimal(number), _) => number.to_plain_string(),
             (Item::Timestamp { written, .. }, _) if target.is_integer() => written.to_string(),
             (Item::Timestamp { micros: None, .. }, _) => return Err(out_of_range(target)),
             (Item::Timestamp { micros: Some(micros), .. }, Type::Timestamp) if unit_us == 1 => {
@@ -175,11 +180,13 @@ fn narrow_decimal(bytes: &[u8], scale: i64) -> Option<Decimal> {
     Decimal::from_unscaled(i128::from_be_bytes(extended).checked_mul(10_i128.pow(places))?)
 }
 
-/// Rounds half away from zero to the scale of DECIMAL.
-fn round(number: &BigDecimal, target: Type) -> Result<Decimal, String> {
-    let rounded = number.with_scale_round(DECIMAL_SCALE.into(), RoundingMode::HalfUp);
-    let (unscaled, _) = rounded.into_bigint_and_exponent();
-    unscaled.to_i128().and_then(Decimal::from_unscaled).ok_or_else(|| out_of_range(target))
+/// Returns the decimal digits that a producer encoded as a float. A 32-bit float has gained digits in its
+/// conversion to `f64`, so 19.99 would otherwise be rejected as 19.989999771118164.
+fn decimal_text(number: f64) -> String {
+    let text = number.to_string();
+    let single = number as f32;
+    let is_widened = f64::from(single) == number && text.parse::<Decimal>() == Err(DecimalError::Inexact);
+    if is_widened { single.to_string() } else { text }
 }
 
 fn out_of_range(target: Type) -> String {

@@ -62,7 +62,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
 
 /// Casts to a column type, and checks its length.
 pub fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
-    Ok(Datum::from(&scalar::cast(&datum.to_value(), to)?))
+    Ok(Datum::from(&scalar::cast(&datum.to_rounded_value(), to)?))
 }
 
 fn parse_boolean(text: &str) -> Result<bool> {
@@ -118,7 +118,7 @@ pub fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum
 
 /// Converts a number to an operand of VoltDB's arithmetic.
 pub(crate) fn operand(number: &Datum) -> Result<value::Value> {
-    match number.to_value() {
+    match number.to_rounded_value() {
         value::Value::Varchar(_) => Err(ArithmeticError::TooLarge(Type::Decimal).into()),
         value => Ok(value),
     }

@@ -143,8 +143,7 @@ impl Datum {
 
     /// Converts to a column value. Booleans become 0 or 1, and intervals and arrays become strings.
     ///
-    /// A DECIMAL is rounded to 12 places. If it is too large, it becomes a string, which a DECIMAL column
-    /// rejects as out of range.
+    /// A number with more digits than a DECIMAL holds becomes a string, which a DECIMAL column rejects.
     pub fn to_value(&self) -> Value {
         match self {
             Datum::Null => Value::Null,
@@ -152,12 +151,20 @@ impl Datum {
             Datum::Integer(number) => Value::BigInt(*number),
             Datum::Float(number) => Value::Float(*number),
             Datum::Decimal(number) => {
-                number.to_decimal().map_or_else(|| Value::Varchar(number.to_string()), Value::Decimal)
+                number.to_exact_decimal().map_or_else(|| Value::Varchar(number.to_string()), Value::Decimal)
             }
             Datum::Timestamp(micros) => Value::Timestamp(*micros),
             Datum::Text(_) | Datum::Jsonb(_) => Value::Varchar(self.as_str().to_string()),
             Datum::Binary(bytes) => Value::Varbinary(bytes.to_vec()),
             Datum::Interval(_) | Datum::Array(_) => Value::Varchar(self.to_string()),
+        }
+    }
+
+    /// Like [`Datum::to_value`], but rounds a number to 12 decimal places, as VoltDB's operators and results do.
+    pub(crate) fn to_rounded_value(&self) -> Value {
+        match self {
+            Datum::Decimal(number) if let Some(rounded) = number.to_decimal() => Value::Decimal(rounded),
+            _ => self.to_value(),
         }
     }
 
@@ -361,7 +368,7 @@ impl fmt::Display for Datum {
                 let elements: Vec<String> = elements.iter().map(element_text).collect();
                 write!(f, "{{{}}}", elements.join(","))
             }
-            other => other.to_value().fmt(f),
+            other => other.to_rounded_value().fmt(f),
         }
     }
 }

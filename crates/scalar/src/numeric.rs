@@ -263,6 +263,13 @@ impl Numeric {
         Decimal::from_unscaled(self.rounded_at(DECIMAL_SCALE.into())?)
     }
 
+    /// Returns the equal DECIMAL, or `None` if the value has too many digits on either side of the point.
+    #[inline]
+    pub fn to_exact_decimal(&self) -> Option<Decimal> {
+        let fits = self.places() <= DECIMAL_SCALE.into();
+        self.to_decimal().filter(|decimal| fits || *self == Numeric::from(*decimal))
+    }
+
     /// Rounds half away from zero. Returns `None` if the value is out of range.
     pub fn to_i64(&self) -> Option<i64> {
         self.rounded_at(0)?.try_into().ok()

@@ -293,7 +293,7 @@ impl Column {
             (Datum::Integer(number), SqlType::TinyInt) => Value::TinyInt(*number as i8),
             (Datum::Integer(number), SqlType::SmallInt) => Value::SmallInt(*number as i16),
             (Datum::Integer(number), SqlType::Integer) => Value::Integer(*number as i32),
-            _ => datum.to_value(),
+            _ => datum.to_rounded_value(),
         }
     }
 

@@ -38,7 +38,9 @@ impl DdlError {
     /// Creates the error for a literal that cannot be converted to the required type.
     pub(super) fn conversion(position: Position, error: &ConvertError) -> DdlError {
         let kind = match error {
-            ConvertError::OutOfRange { .. } | ConvertError::Overflow { .. } => DdlErrorKind::OutOfRange,
+            ConvertError::OutOfRange { .. }
+            | ConvertError::Overflow { .. }
+            | ConvertError::Inexact { .. } => DdlErrorKind::OutOfRange,
             ConvertError::TooLong { .. } | ConvertError::Unsupported { .. } => {
                 DdlErrorKind::InvalidDefinition
             }

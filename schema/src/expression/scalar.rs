@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Implements `CAST`. Unlike `convert`, it truncates fractions and parses PostgreSQL's `\x` binary format.
+/// Implements `CAST`. Unlike `convert`, it drops excess digits and parses PostgreSQL's `\x` binary format.
 ///
 /// # Errors
 /// Fails if the value is malformed, out of range or too long for the type.
@@ -24,6 +24,7 @@ pub fn cast(value: &Value, to: Type) -> Result<Value, ConvertError> {
         (Value::Varchar(text), Type::Varbinary { .. }) if text.starts_with("\\x") => {
             convert(&Value::from(&text[2..]), to)
         }
+        (_, Type::Decimal) => value::round_to_decimal(value, value::decimal::DECIMAL_SCALE),
         (_, Type::Boolean) if value.as_integer().is_some() => Ok(value.as_boolean(to).into()),
         _ => convert(value, to),
     }

@@ -10,6 +10,11 @@ pub enum ConvertError {
     OutOfRange { value: String, wanted: Type },
     #[error("{value} is out of range for {refinement}")]
     Overflow { value: String, refinement: crate::refinement::Refinement },
+    #[error(
+        "{value} has more than the 12 decimal places of a DECIMAL; round it, or declare the column as \
+         numeric(p, s)"
+    )]
+    Inexact { value: String },
     #[error("cannot convert '{value}' to {wanted}")]
     Malformed { value: String, wanted: Type },
     #[error("cannot convert '{value}' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]
@@ -29,7 +34,8 @@ pub enum ConvertError {
 /// - NULL converts to every type, and every type converts to VARCHAR.
 /// - Integers convert to any numeric type, and to TIMESTAMP as microseconds.
 /// - Other numbers convert to integers only if they have no fractional part.
-/// - Strings are parsed. VARBINARY expects hexadecimal digits.
+/// - Strings are parsed, and never rounded to a DECIMAL. VARBINARY expects hexadecimal digits.
+/// - A FLOAT is approximate, and converts to the nearest DECIMAL.
 /// - The numbers 0 and 1 convert to BOOLEAN, and 16 bytes convert to UUID.
 ///
 /// # Errors
@@ -172,7 +178,18 @@ fn decimal(value: &Value) -> Result<Value, ConvertError> {
     parsed.map(Value::Decimal).map_err(|error| match error {
         DecimalError::Malformed => malformed(value, Type::Decimal),
         DecimalError::OutOfRange => out_of_range(value, Type::Decimal),
+        DecimalError::Inexact => ConvertError::Inexact { value: abbreviate(value) },
     })
+}
+
+/// Like [`convert`] to DECIMAL, but rounds a string to `places` decimal places instead of rejecting it.
+pub fn round_to_decimal(value: &Value, places: u32) -> Result<Value, ConvertError> {
+    match value {
+        Value::Varchar(text) if let Ok(number) = Decimal::parse_rounded(text.trim(), places) => {
+            Ok(Value::Decimal(number))
+        }
+        _ => convert(value, Type::Decimal),
+    }
 }
 
 fn to_timestamp(value: &Value) -> Result<Value, ConvertError> {

@@ -22,6 +22,8 @@ pub enum DecimalError {
     Malformed,
     #[error("more than {DECIMAL_INTEGER_DIGITS_MAX} digits before the decimal point")]
     OutOfRange,
+    #[error("more than {DECIMAL_SCALE} digits after the decimal point")]
+    Inexact,
 }
 
 impl Decimal {
@@ -75,7 +77,17 @@ impl Decimal {
         if !number.is_finite() {
             return Err(DecimalError::Malformed);
         }
-        format!("{number:.14}").parse()
+        Decimal::parse_rounded(&format!("{number:.14}"), DECIMAL_SCALE)
+    }
+
+    /// Parses `[+|-]digits[.digits]`, rounding half away from zero to `places` decimal places, and at most 12.
+    /// Use it only where the user has requested rounding, and [`str::parse`] otherwise.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the text is malformed or the number is out of range.
+    pub fn parse_rounded(text: &str, places: u32) -> Result<Decimal, DecimalError> {
+        parse(text, places.min(DECIMAL_SCALE)).map(|(number, _)| number)
     }
 }
 
@@ -105,38 +117,48 @@ impl fmt::Display for Decimal {
 impl FromStr for Decimal {
     type Err = DecimalError;
 
-    /// Parses `[+|-]digits[.digits]`, rounding half away from zero to 12 decimal places.
+    /// Parses `[+|-]digits[.digits]`. Fails if a digit after the twelfth decimal place is not zero.
     fn from_str(text: &str) -> Result<Decimal, DecimalError> {
-        let (negative, digits) = match text.as_bytes().first() {
-            Some(b'-') => (true, &text[1..]),
-            Some(b'+') => (false, &text[1..]),
-            _ => (false, text),
-        };
-
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let all_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-        if (whole.is_empty() && fraction.is_empty()) || !all_digits(whole) || !all_digits(fraction) {
-            return Err(DecimalError::Malformed);
-        }
-
-        let whole = whole.trim_start_matches('0');
-        if whole.len() > DECIMAL_INTEGER_DIGITS_MAX {
-            return Err(DecimalError::OutOfRange);
-        }
-
-        let digit = |byte: u8| i128::from(byte - b'0');
-        let mut unscaled = whole.bytes().fold(0, |sum, byte| sum * 10 + digit(byte));
-        let mut places = fraction.bytes();
-        for _ in 0..DECIMAL_SCALE {
-            unscaled = unscaled * 10 + places.next().map_or(0, digit);
-        }
-
-        if places.next().is_some_and(|byte| byte >= b'5') {
-            unscaled += 1;
-        }
-
-        Decimal::from_unscaled(if negative { -unscaled } else { unscaled }).ok_or(DecimalError::OutOfRange)
+        let (number, is_exact) = parse(text, DECIMAL_SCALE)?;
+        if is_exact { Ok(number) } else { Err(DecimalError::Inexact) }
     }
+}
+
+/// Returns the number rounded to `places` decimal places, and whether that is its exact value.
+#[inline]
+fn parse(text: &str, places: u32) -> Result<(Decimal, bool), DecimalError> {
+    let (negative, digits) = match text.as_bytes().first() {
+        Some(b'-') => (true, &text[1..]),
+        Some(b'+') => (false, &text[1..]),
+        _ => (false, text),
+    };
+
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let all_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    if (whole.is_empty() && fraction.is_empty()) || !all_digits(whole) || !all_digits(fraction) {
+        return Err(DecimalError::Malformed);
+    }
+
+    let whole = whole.trim_start_matches('0');
+    if whole.len() > DECIMAL_INTEGER_DIGITS_MAX {
+        return Err(DecimalError::OutOfRange);
+    }
+
+    let digit = |byte: u8| i128::from(byte - b'0');
+    let mut units = whole.bytes().fold(0, |sum, byte| sum * 10 + digit(byte));
+    let mut rest = fraction.bytes();
+    for _ in 0..places {
+        units = units * 10 + rest.next().map_or(0, digit);
+    }
+
+    let is_exact = rest.clone().all(|byte| byte == b'0');
+    if rest.next().is_some_and(|byte| byte >= b'5') {
+        units += 1;
+    }
+
+    let unscaled = units * 10_i128.pow(DECIMAL_SCALE - places);
+    let number = Decimal::from_unscaled(if negative { -unscaled } else { unscaled });
+    Ok((number.ok_or(DecimalError::OutOfRange)?, is_exact))
 }
 
 #[cfg(test)]
@@ -158,8 +180,7 @@ mod tests {
         check("-1.5", -1_500_000_000_000);
         check(".5", 500_000_000_000);
         check("+00007.", 7 * DECIMAL_ONE);
-        check("0.0000000000005", 1);
-        check("0.00000000000049", 0);
+        check("0.00000000000100", 1);
         check("99999999999999999999999999.999999999999", 10_i128.pow(38) - 1);
         assert_eq!(
             "99999999999999999999999999.9999999999995".parse::<Decimal>(),
@@ -173,6 +194,18 @@ mod tests {
 
         assert_eq!(Decimal(-1_500_000_000_000).to_string(), "-1.500000000000");
         assert_eq!(Decimal::from_f64(0.1).map(|decimal| decimal.0), Ok(100_000_000_000));
+    }
+
+    #[test]
+    fn excess_digits_are_rounded_only_on_request() {
+        for (text, places, rounded) in [
+            ("0.0000000000005", 12, Decimal(1)),
+            ("-0.00000000000049", 12, Decimal::ZERO),
+            ("1.0049999999999999", 2, Decimal::ONE),
+        ] {
+            assert_eq!(text.parse::<Decimal>(), Err(DecimalError::Inexact));
+            assert_eq!(Decimal::parse_rounded(text, places), Ok(rounded));
+        }
     }
 
     #[test]

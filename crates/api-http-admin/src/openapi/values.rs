@@ -46,7 +46,7 @@ pub(super) fn event_field(conversion: Conversion, column_type: Type, bounds: Inp
             json!({ "type": "number", "description": "Milliseconds since the Unix epoch" })
         }
         Conversion::Bin => json!({ "type": "string", "description": "A card number" }),
-        Conversion::Value => {
+        Conversion::Value | Conversion::Round => {
             let mut schema = request_value(column_type);
             for (keyword, bound) in [
                 ("exclusiveMinimum", bounds.above),

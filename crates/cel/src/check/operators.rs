@@ -11,11 +11,7 @@ use tollgate_schema::value::Decimal;
 impl Checker<'_> {
     /// Parses a non-integer literal as a DECIMAL if it fits exactly, and as a FLOAT otherwise.
     pub(super) fn number(&self, text: &str, span: Span) -> Checked<Scalar<'static>> {
-        let is_exact = |fraction: &str| fraction.trim_end_matches('0').len() <= 12;
-        let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
-        if let Ok(exact) = text.parse::<Decimal>()
-            && is_exact(fraction)
-        {
+        if let Ok(exact) = text.parse::<Decimal>() {
             return Ok(Scalar::Decimal(exact));
         }
 

@@ -6,7 +6,10 @@ use crate::{
     evaluate::{NoValue, Outcome},
     scalar::Scalar,
 };
-use tollgate_schema::value::{Decimal, decimal::DECIMAL_ONE};
+use tollgate_schema::value::{
+    Decimal,
+    decimal::{DECIMAL_ONE, DECIMAL_SCALE},
+};
 
 /// Budget steps for a power or a logarithm.
 const POWER_STEPS: u64 = 4;
@@ -98,7 +101,7 @@ fn parse_number(function: Function, text: &str) -> Outcome<Option<Scalar<'static
     let number = match function {
         Function::IntegerOfText => text.parse().ok().map(Scalar::Integer),
         Function::FloatOfText => text.parse().ok().and_then(Scalar::float),
-        _ => text.parse().ok().map(Scalar::Decimal),
+        _ => Decimal::parse_rounded(text, DECIMAL_SCALE).ok().map(Scalar::Decimal),
     };
 
     let is_out_of_range = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);

@@ -118,7 +118,12 @@ fn converts_avro_types_to_parameter_types() {
     let price = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
     check(price, &[4, 0xff, 0x38], Type::Decimal, Ok(Value::Decimal(Decimal(-2_000_000_000_000))));
     let fine = r#"{"type":"fixed","name":"f","size":2,"logicalType":"decimal","precision":14,"scale":13}"#;
-    check(fine, &[0, 15], Type::Decimal, Ok(Value::Decimal(Decimal(2))));
+    check(fine, &[0, 20], Type::Decimal, Ok(Value::Decimal(Decimal(2))));
+    let inexact = "parameter p (position 0): 0.0000000000015 has more than the 12 decimal places of a DECIMAL; \
+                   round it, or declare the column as numeric(p, s)";
+    check(fine, &[0, 15], Type::Decimal, Err(inexact));
+    check(r#""double""#, &1.5e-12_f64.to_le_bytes(), Type::Decimal, Err(inexact));
+    check(r#""float""#, &19.99_f32.to_le_bytes(), Type::Decimal, Ok(Decimal::new(1999, 2).into()));
 }
 
 #[test]
@@ -362,14 +367,13 @@ fn converts_wide_decimals_and_uuids() {
         format!(r#"{{"type":"bytes","logicalType":"decimal","precision":9999,"scale":{scale}}}"#)
     };
     let two_to_the_128 = [&[34, 1][..], &[0; 16]].concat();
-    check(&wide(38), &two_to_the_128, Type::Decimal, Ok(Value::Decimal(Decimal(3_402_823_669_209))));
     check(&wide(0), &two_to_the_128, Type::Float, Ok(Value::Float(2f64.powi(128))));
     check(&wide(1), &two_to_the_128, VARCHAR_DEFAULT, Ok("34028236692093846346337460743176821145.6".into()));
     check(
         &wide(0),
         &two_to_the_128,
         Type::Decimal,
-        Err("parameter p (position 0): value is out of range for DECIMAL"),
+        Err("parameter p (position 0): 340282366920938463463374607431768211456 is out of range for DECIMAL"),
     );
 
     let too_fine = "value: field P: a decimal has 1 bytes and scale 9999; the limits are 512 and 1000";

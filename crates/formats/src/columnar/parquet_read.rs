@@ -10,6 +10,7 @@ use super::{
 use arrow_array::{Array, ArrowPrimitiveType, RecordBatch, cast::AsArray, types::*};
 use arrow_buffer::i256;
 use arrow_schema::{DataType, Schema, TimeUnit};
+use bigdecimal::{BigDecimal, num_bigint::BigInt};
 use parquet::{
     arrow::arrow_reader::{
         ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
@@ -269,15 +270,17 @@ fn time<T: ArrowPrimitiveType<Native: Into<i64>>, const UNIT_US: i64>(
     units.checked_mul(UNIT_US).map(Value::Timestamp).ok_or("value is out of range for TIMESTAMP")
 }
 
-/// Rescales a decimal to 12 fractional digits, rounding half away from zero.
+/// Rescales a decimal to 12 fractional digits. If it has more, returns its text, so that the column that
+/// receives it can reject it.
 fn decimal(digits: i256, scale: i8) -> Converted {
     let factor = i256::from_i128(10).checked_pow(scale.abs_diff(DECIMAL_SCALE as i8).into());
+    if scale > DECIMAL_SCALE as i8 && factor.is_some_and(|factor| digits % factor != i256::ZERO) {
+        let number = BigDecimal::new(BigInt::from_signed_bytes_be(&digits.to_be_bytes()), scale.into());
+        return Ok(Value::Varchar(number.to_plain_string()));
+    }
+
     let unscaled = factor.and_then(|factor| {
-        if scale <= DECIMAL_SCALE as i8 {
-            digits.checked_mul(factor)
-        } else {
-            Some(digits / factor + digits % factor / (factor / i256::from_i128(2)))
-        }
+        if scale <= DECIMAL_SCALE as i8 { digits.checked_mul(factor) } else { Some(digits / factor) }
     });
 
     let value = unscaled.and_then(i256::to_i128).and_then(Decimal::from_unscaled).map(Value::Decimal);

@@ -104,7 +104,7 @@ fn foreign_types_are_converted_or_rejected() {
     let half = <Float16Type as ArrowPrimitiveType>::Native::from_f32(1.5);
     let cases: Vec<(ArrayRef, Result<Value, &str>)> = vec![
         (wide(-125, 58, 60), Ok(Decimal::new(-125, 2).into())),
-        (wide(-15, 47, 60), Ok(Decimal(-2).into())),
+        (wide(-15, 0, 13), Ok("-0.0000000000015".into())),
         (wide(1, 26, 0), Err("out of range for DECIMAL")),
         (wide(1, 75, 12), Err("out of range for DECIMAL")),
         (Arc::new(UInt8Array::from(vec![255])), Ok(Value::BigInt(255))),

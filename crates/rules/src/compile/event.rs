@@ -11,6 +11,7 @@ use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId, TableKind},
     duration,
+    refinement::Refinement,
     suggest::did_you_mean,
     types::Type,
     value::Value,
@@ -445,9 +446,25 @@ impl PolicyCompiler<'_> {
                         self.diagnostics.mistake(definition.span().start, message);
                     }
 
+                    if input.conversion == Conversion::Round && parameter.column_type != Type::Decimal {
+                        let message =
+                            format!("round(…) requires a DECIMAL, but {} is not one", parameter.name);
+                        self.diagnostics.error(definition.span().start, message);
+                    }
+
                     inputs.push(input);
                 }
                 Err(message) => self.diagnostics.error(definition.span().start, message),
+            }
+        }
+
+        // By declaring a scale, the user has requested rounding.
+        let table = self.context.catalog.table(event.table.table);
+        for (input, parameter) in inputs.iter_mut().zip(event.table.fields()) {
+            let refinement = table.column(&parameter.name).and_then(|index| table.columns[index].refinement);
+            if input.conversion == Conversion::Value && matches!(refinement, Some(Refinement::Numeric { .. }))
+            {
+                input.conversion = Conversion::Round;
             }
         }
 

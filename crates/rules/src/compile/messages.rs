@@ -176,7 +176,7 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
 
     match format {
         Format::Json => Ok(()),
-        _ if is_whole && input.conversion != Conversion::Value => {
+        _ if matches!(input.conversion, Conversion::Seconds | Conversion::Milliseconds) => {
             Err("seconds(…) and milliseconds(…) are supported only for JSON".to_string())
         }
         Format::Iso8583(_) if field.column_type == Type::Timestamp => {

@@ -11,7 +11,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     codec::ParamWriter,
-    value::{Value, number},
+    value::{Decimal, Value, decimal::DECIMAL_SCALE, number},
 };
 
 /// An error from decoding a message as an event.
@@ -133,6 +133,11 @@ pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) ->
 
     match reading {
         Conversion::Value => json::value_of(raw, parameter.column_type),
+        Conversion::Round => json::value_of(raw, parameter.column_type).or_else(|error| {
+            let digits = number::expand_exponent(raw.trim_matches('"'));
+            let rounded = digits.and_then(|digits| Decimal::parse_rounded(&digits, DECIMAL_SCALE).ok());
+            rounded.map(Value::Decimal).ok_or(error)
+        }),
         Conversion::Given => Ok(Value::from(!is_empty(raw))),
         Conversion::Seconds => micros(1),
         Conversion::Milliseconds => micros(1000),
@@ -220,7 +225,7 @@ impl<'a> Object<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_schema::{codec::ParamReader, types::Type, value::Decimal};
+    use tollgate_schema::{codec::ParamReader, types::Type};
 
     fn read_columns(message: &str, columns: &[(&str, Type, bool)]) -> Result<Vec<Value>, String> {
         let inputs: Vec<Input> =

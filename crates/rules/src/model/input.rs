@@ -122,13 +122,16 @@ pub enum Conversion {
     Milliseconds,
     /// The first six digits of a card number, which cannot be derived from its token.
     Bin,
+    /// A DECIMAL that is rounded to 12 places if it has more.
+    Round,
 }
 
-const CONVERSIONS: [(&str, Conversion); 4] = [
+const CONVERSIONS: [(&str, Conversion); 5] = [
     ("given", Conversion::Given),
     ("seconds", Conversion::Seconds),
     ("milliseconds", Conversion::Milliseconds),
     ("bin", Conversion::Bin),
+    ("round", Conversion::Round),
 ];
 
 impl Input {
@@ -145,7 +148,7 @@ impl Input {
                 Some((_, conversion)) => (conversion, path),
                 None => {
                     return Err(format!(
-                        "unknown function {name}(…); expected given, seconds, milliseconds or bin"
+                        "unknown function {name}(…); expected given, seconds, milliseconds, bin or round"
                     ));
                 }
             },

@@ -164,9 +164,9 @@ pub(super) fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> b
 
     match (datum, column_type) {
         (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
-        (Datum::Decimal(number), Type::Decimal) => match number.to_decimal() {
-            Some(stored) if *number == stored.into() => push_fixed(&stored.0.to_le_bytes()),
-            _ => return false,
+        (Datum::Decimal(number), Type::Decimal) => match number.to_exact_decimal() {
+            Some(stored) => push_fixed(&stored.0.to_le_bytes()),
+            None => return false,
         },
         (Datum::Timestamp(micros), Type::Timestamp) => key::push_integer(*micros, column_type, key),
         (Datum::Integer(number), _) if column_type.is_integer() && column_type.can_hold(*number) => {

@@ -17,6 +17,7 @@ use sqlparser::ast::{self, SetExpr, TableFactor};
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId, TableKind},
     suggest::did_you_mean,
+    types::Type,
     value::convert,
 };
 
@@ -309,8 +310,12 @@ impl<'a> Planner<'a> {
             Expr::Literal(Datum::Null) if !column.nullable => Err(not_null(table, column)),
             Expr::Literal(datum) => {
                 self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
-                let value = convert(&datum.to_value(), column.column_type)
-                    .map_err(|error| in_column(error.into()))?;
+                let value = match column.column_type {
+                    // A declared scale permits rounding.
+                    Type::Decimal => column.declared_type().assign(&datum.to_value()),
+                    other => convert(&datum.to_value(), other),
+                };
+                let value = value.map_err(|error| in_column(error.into()))?;
                 Ok(Expr::Literal(Datum::from_column(&value, column.column_type)))
             }
             expr => Ok(expr),

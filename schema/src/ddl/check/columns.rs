@@ -10,7 +10,7 @@ use crate::{
     catalog::{ColumnDef, KeyDef, TableDef},
     refinement::{DeclaredType, Refinement},
     types::Type,
-    value::{Decimal, Value, convert, decode_hex, timestamp::ParsedTimestamp},
+    value::{Decimal, Value, convert, decimal::DecimalError, decode_hex, timestamp::ParsedTimestamp},
 };
 
 /// The description of a primary key in messages.
@@ -162,7 +162,12 @@ pub(super) fn literal_value(literal: &Literal) -> Result<Value> {
         }
         LiteralKind::Number(digits) => match digits.parse() {
             Ok(number) => Value::BigInt(number),
-            Err(_) => Value::Decimal(digits.parse::<Decimal>().map_err(|_| malformed())?),
+            Err(_) => match digits.parse::<Decimal>() {
+                Ok(number) => Value::Decimal(number),
+                // Only the type that receives the literal can determine whether rounding is allowed.
+                Err(DecimalError::Inexact) => Value::Varchar(digits.clone()),
+                Err(_) => return Err(malformed()),
+            },
         },
     })
 }

@@ -37,15 +37,15 @@ impl Builder {
         Ok((table, assumed_unique))
     }
 
-    /// Tells PostgreSQL clients that a plain NUMERIC column does not keep every value as given.
+    /// Tells PostgreSQL clients that a plain NUMERIC column cannot store every value.
     pub(super) fn warn_about_numeric(&mut self, column: &Column) {
         if self.dialect == Dialect::PostgreSql
             && column.column_type == Type::Decimal
             && column.refinement.is_none()
         {
             let message = format!(
-                "NUMERIC column {} rounds to 12 decimal places and drops trailing zeros; declare \
-                 NUMERIC(p, s) for a fixed scale",
+                "NUMERIC column {} rejects values with more than 12 decimal places and drops trailing \
+                 zeros; declare NUMERIC(p, s) to round to a fixed scale",
                 column.name.text
             );
             self.warn(column.name.at, message);
