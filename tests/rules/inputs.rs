@@ -109,6 +109,37 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
 }
 
 #[test]
+fn renamed_or_removed_field_fails_unless_it_is_optional() {
+    let server = Server::start();
+    let policy = POLICY.replace("json", "protobuf");
+    let with_optional = |names: &str| {
+        let policy = policy.replace(r#"unknown_fields = "warn""#, &format!("optional_fields = [{names}]"));
+        deploy_ok(&server, "site", &pack(&policy), None);
+    };
+    let record = |id: &str, field: &str| {
+        let schema = format!(r#"syntax = "proto3"; message V {{ string id = 1; {field} }}"#);
+        let schema = json!({ "schemaType": "PROTOBUF", "schema": schema });
+        let number = server.post_ok(&format!("/subjects/{id}/versions"), &schema)["id"].as_u64().unwrap();
+        format!("\0\0\0\0{}\0\x0a\x01{id}\x12\x03Ann", char::from(number as u8))
+    };
+    let renamed = record("a", "string login = 2;");
+    let removed = record("b", "");
+
+    with_optional("'code'");
+    produce(&server, "visit_events", &[renamed.clone(), removed, record("c", "string user_name = 2;")]);
+    read(&server, "visit_events.errors", 2);
+    assert_eq!(visits(&server), json!([["xc!ann"]]));
+
+    let reply = server.post("/visits", r#"{"id": "d", "login": "Ann"}"#);
+    assert!(reply.status == 422 && reply.body.contains("unknown field login"), "{}", reply.body);
+    server.post_ok("/visits", &json!({ "id": "d", "login": "Ann", "user_name": null }));
+
+    with_optional("'code', 'user_name'");
+    produce(&server, "visit_events", &[renamed]);
+    assert_eq!(visits(&server), json!([[null], ["xc!ann"], [null]]));
+}
+
+#[test]
 fn response_header_names_a_misspelled_field() {
     use std::io::{Read as _, Write as _};
 

@@ -77,6 +77,13 @@ pub(crate) fn is_read<'p>(
     })
 }
 
+/// Returns the location of a field in each of the policy's message formats.
+fn inputs_of(policy: &Policy, field: usize) -> impl Iterator<Item = &tollgate_rules::model::Input> {
+    let http = policy.trigger.http.iter().map(|http| &http.inputs);
+    let inputs = http.chain(policy.trigger.kafka.iter().map(|kafka| &kafka.inputs));
+    inputs.filter_map(move |inputs| inputs.get(field))
+}
+
 /// A header that cannot be mapped to a policy's event with the given options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -175,9 +182,7 @@ impl Header<'_> {
             return Ok(Origin::RowId);
         }
 
-        let http = policy.trigger.http.iter().map(|http| &http.inputs);
-        let inputs = http.chain(policy.trigger.kafka.iter().map(|kafka| &kafka.inputs));
-        let mut inputs = inputs.filter_map(|inputs| inputs.get(field));
+        let mut inputs = inputs_of(policy, field);
         if let Some(column) = self.column_for(name)? {
             let input = inputs.find(|input| input.member() == *name || input.member() == self.names[column]);
             return Ok(Origin::Column(column, input.map_or(Conversion::Value, |input| input.conversion)));
@@ -196,7 +201,8 @@ impl Header<'_> {
     }
 
     /// Checks the fields without a column, each with whether it is required, and returns warnings.
-    fn check(&self, missing: &[(&str, bool)]) -> Result<Vec<String>, HeaderError> {
+    /// A field in `guarded` must not be missing while a column is unused, because it may have been renamed.
+    fn check(&self, missing: &[(&str, bool)], guarded: &[&str]) -> Result<Vec<String>, HeaderError> {
         let unused = self.names.iter().zip(&self.is_used).filter(|(name, used)| !**used && !name.is_empty());
         let unused = Vec::from_iter(unused.map(|(name, _)| name.as_str()));
         let mut errors = Vec::new();
@@ -211,6 +217,10 @@ impl Header<'_> {
                     if is_required { String::new() } else { format!(", or --map {name}= for no column") }
                 )),
                 None if is_required => errors.push(format!("no column for {name}; use --map {name}=HEADER")),
+                None if !unused.is_empty() && guarded.contains(&name) => errors.push(format!(
+                    "no column for {name}; use --map {name}=HEADER if it has another name, or --map {name}= for \
+                     no column"
+                )),
                 None => optional.push(name),
             }
         }
@@ -269,11 +279,17 @@ impl ColumnMapping {
         let time_field = event.fields().iter().position(|field| field.name == time);
         let mut fields = Vec::new();
         let mut missing = Vec::new();
+        let mut guarded = Vec::new();
 
         for (position, field) in event.fields().iter().enumerate() {
             fields.push(header.origin(policy, position)?);
             if matches!(fields[position], Origin::Absent) {
                 missing.push((field.name.as_str(), !field.nullable || time_field == Some(position)));
+            }
+
+            let is_optional = inputs_of(policy, position).any(|input| input.is_optional);
+            if event.unknown_fields.rejects_renames() && !is_optional {
+                guarded.push(field.name.as_str());
             }
         }
 
@@ -292,7 +308,7 @@ impl ColumnMapping {
 
         let label_time = header.require(label.and(options.label_time.as_deref()).unwrap_or_default())?;
         let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
-        let warnings = header.check(&missing)?;
+        let warnings = header.check(&missing, &guarded)?;
 
         let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
         if label_time.is_none()

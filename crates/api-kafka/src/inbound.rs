@@ -17,7 +17,7 @@ use tollgate_engine::{
     call::{Call, PartitionId, Target},
     ingest_batch::{self, IngestCall, IngestHeader, IngestRecord, IngestWriter},
 };
-use tollgate_formats::{DecodeError, Decoder, split_header};
+use tollgate_formats::{DecodeError, Decoder, SchemaFields, split_header};
 use tollgate_node::calls::{
     router::CallRouter,
     system::{CallHandle, SystemCalls},
@@ -396,7 +396,7 @@ impl<'a> RecordReader<'a> {
         result.map_err(decode_error)
     }
 
-    /// Checks the schema of a record for unknown fields, once per batch.
+    /// Checks the schema of a record for unknown and missing fields, once per batch.
     fn check_record_type(&self, policy: &Policy, inputs: &[Input], value: &[u8]) -> Result<(), MessageError> {
         let record_type = self.decoder.record_type(value);
         let mut checked = self.checked_types.lock();
@@ -404,17 +404,39 @@ impl<'a> RecordReader<'a> {
             return result.clone();
         }
 
-        let result: Result<(), MessageError> =
-            self.decoder.declared_fields(record_type).iter().try_for_each(|fields| {
-                let names = fields.names.iter().map(String::as_str);
-                if let Some(warning) =
-                    unknown_fields::check(policy.event.unknown_fields, inputs, &fields.parent, names)?
-                {
-                    self.router.log_misspelling(policy, &warning);
-                }
-                Ok(())
-            });
+        let result = self.check_schema(policy, inputs, &self.decoder.declared_fields(record_type));
         checked.entry(record_type.to_vec()).or_insert(result).clone()
+    }
+
+    fn check_schema(
+        &self,
+        policy: &Policy,
+        inputs: &[Input],
+        schema: &SchemaFields,
+    ) -> Result<(), MessageError> {
+        let event = &policy.event;
+        for record in &schema.records {
+            let names = record.names.iter().map(String::as_str);
+            if let Some(warning) = unknown_fields::check(event.unknown_fields, inputs, &record.parent, names)?
+            {
+                self.router.log_misspelling(policy, &warning);
+            }
+        }
+
+        if !event.unknown_fields.rejects_renames() {
+            return Ok(());
+        }
+
+        for &index in schema.undeclared.iter().filter(|index| !inputs[**index].is_optional) {
+            match &schema.unused {
+                Some(unknown) => return Err(unknown_fields::renamed(&inputs[index], unknown)),
+                // Producers commonly leave the timestamp to the server.
+                None if event.fields().get(index).is_some_and(|field| event.is_time(field)) => {}
+                None => return Err(unknown_fields::removed(&inputs[index])),
+            }
+        }
+
+        Ok(())
     }
 
     /// Decodes a record into the empty `set`, and computes the policy's inputs and tokens.

@@ -8,7 +8,7 @@ use crate::{
     options::{Format, Options},
     parameter::ParameterTarget,
     schema::{SchemaSource, SchemaType},
-    selection::{DeclaredFields, Selection},
+    selection::{SchemaFields, Selection},
 };
 use std::sync::Arc;
 use tollgate_procedures::{Procedure, parameter::Parameter};
@@ -29,6 +29,15 @@ impl Field {
     #[cold]
     pub(crate) fn error(&self, reason: String) -> DecodeError {
         DecodeError::Parameter { name: self.name.clone(), position: self.position, reason }
+    }
+
+    /// Returns the error for a record that lacks this parameter and has the field `unknown`.
+    #[cold]
+    pub(crate) fn renamed(&self, unknown: &str) -> DecodeError {
+        self.error(format!(
+            "is missing, but the record has the unknown field {unknown:.64}, which may be its new name; \
+             supply the parameter, or set the topic property unknown_fields=ignore"
+        ))
     }
 
     #[cold]
@@ -56,6 +65,7 @@ pub struct Decoder {
     /// The fields that [`Decoder::members`] returns.
     members: Vec<Member>,
     reader: Reader,
+    ignores_unknown: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -98,15 +108,16 @@ impl Decoder {
         let in_key = options.include_key && !value_fields.is_empty();
         let key_field = if in_key { Some(value_fields.remove(0)) } else { None };
 
+        let ignores_unknown = options.ignores_unknown;
         let selection = || Selection::by_name(value_fields.iter().map(|field| field.name.as_str()));
         let reader = match options.input_format {
             Format::Csv => Reader::Csv(CsvReader::new(&options.csv)),
-            Format::Json => Reader::Json(JsonReader(Arc::new(selection()))),
+            Format::Json => Reader::Json(JsonReader { selection: Arc::new(selection()), ignores_unknown }),
             Format::Avro => Reader::framed(SchemaType::Avro, selection())?,
             Format::Protobuf => Reader::framed(SchemaType::Protobuf, selection())?,
         };
 
-        Ok(Decoder { key_field, value_fields, members: Vec::new(), reader })
+        Ok(Decoder { key_field, value_fields, members: Vec::new(), reader, ignores_unknown })
     }
 
     /// Like [`Decoder::new`], but applies PostgreSQL's input rules if the procedure is written in PL/pgSQL.
@@ -124,7 +135,7 @@ impl Decoder {
     pub fn for_members(members: Vec<Member>, schema_type: SchemaType) -> Result<Decoder, FormatError> {
         let reader =
             Reader::framed(schema_type, Selection::by_path(members.iter().map(|member| &member.path[..])))?;
-        Ok(Decoder { key_field: None, value_fields: Vec::new(), members, reader })
+        Ok(Decoder { key_field: None, value_fields: Vec::new(), members, reader, ignores_unknown: false })
     }
 
     /// Parses a writer schema for [`Decoder::add_schema`]. If the schema is unusable, decoding fails for each
@@ -173,8 +184,8 @@ impl Decoder {
     }
 
     /// Returns the fields that the writer schema declares for a [`Decoder::record_type`].
-    pub fn declared_fields(&self, record_type: &[u8]) -> Vec<DeclaredFields> {
-        let Reader::Framed(reader) = &self.reader else { return Vec::new() };
+    pub fn declared_fields(&self, record_type: &[u8]) -> SchemaFields {
+        let Reader::Framed(reader) = &self.reader else { return SchemaFields::default() };
         reader.declared_fields(record_type)
     }
 
@@ -227,19 +238,43 @@ impl Decoder {
             Reader::Json(reader) => reader.value(value, &self.value_fields, self.key_field.as_ref(), writer),
             Reader::Framed(reader) => {
                 let items = reader.read(value)?;
+                let mut is_complete = true;
                 for (slot, field) in self.value_fields.iter().enumerate() {
                     let result = match items.get(slot).map_err(|_| field.duplicate())? {
                         Some(item) => item.put(field.target, writer),
-                        None => field
-                            .target
-                            .omitted(writer)
-                            .map_err(|_| "the record has no such field".to_owned()),
+                        None => {
+                            is_complete = false;
+                            field
+                                .target
+                                .omitted(writer)
+                                .map_err(|_| "the record has no such field".to_owned())
+                        }
                     };
                     result.map_err(|reason| field.error(reason))?;
                 }
 
-                Ok(())
+                if is_complete || self.ignores_unknown {
+                    return Ok(());
+                }
+                reader.check_type(value, |fields| self.check_undeclared(&fields))
             }
         }
+    }
+
+    /// Rejects a schema in which the field for a parameter has been renamed or removed. A table's default
+    /// procedures allow a removal, because their producers may predate a column.
+    fn check_undeclared(&self, fields: &SchemaFields) -> Result<(), DecodeError> {
+        for field in fields.undeclared.iter().map(|index| &self.value_fields[*index]) {
+            if let Some(unknown) = &fields.unused {
+                return Err(field.renamed(unknown));
+            }
+            if !field.target.omittable {
+                let reason = "the record's schema has no such field; add it, or set the topic property \
+                              unknown_fields=ignore";
+                return Err(field.error(reason.to_owned()));
+            }
+        }
+
+        Ok(())
     }
 }

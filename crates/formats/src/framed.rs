@@ -5,9 +5,13 @@ use crate::{
     item::Item,
     protobuf,
     schema::{Parsed, Schema, SchemaSource, SchemaType, contain_panic},
-    selection::{DeclaredFields, Selected, Selection},
+    selection::{SchemaFields, Selected, Selection},
 };
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 /// The first byte of the header.
 pub(crate) const MAGIC: u8 = 0;
@@ -26,7 +30,11 @@ pub struct WriterSchema {
     reader: Result<Reader, String>,
     /// The size of the schema's text, including its references.
     bytes: usize,
+    checked: Arc<Mutex<CheckedTypes>>,
 }
+
+/// The results of [`FramedReader::check_type`], by record type.
+type CheckedTypes = BTreeMap<Vec<u8>, Result<(), DecodeError>>;
 
 #[derive(Clone)]
 enum Reader {
@@ -37,7 +45,7 @@ enum Reader {
 impl WriterSchema {
     /// Returns a schema for which every record fails with `reason`.
     pub fn invalid(reason: String) -> WriterSchema {
-        WriterSchema { reader: Err(reason), bytes: 0 }
+        WriterSchema { reader: Err(reason), bytes: 0, checked: Arc::default() }
     }
 }
 
@@ -77,7 +85,7 @@ impl FramedReader {
             )),
         });
 
-        WriterSchema { reader, bytes: source.bytes() }
+        WriterSchema { reader, bytes: source.bytes(), checked: Arc::default() }
     }
 
     pub(crate) fn cached_bytes(&self) -> usize {
@@ -98,12 +106,37 @@ impl FramedReader {
         &message[..message.len() - data.len()]
     }
 
-    pub(crate) fn declared_fields(&self, record_type: &[u8]) -> Vec<DeclaredFields> {
+    pub(crate) fn declared_fields(&self, record_type: &[u8]) -> SchemaFields {
         match self.reader_of(record_type) {
             Some((Reader::Avro(reader), _)) => reader.declared_fields(),
             Some((Reader::Protobuf(reader), indexes)) => reader.declared_fields(indexes),
-            None => Vec::new(),
+            None => SchemaFields::default(),
         }
+    }
+
+    /// Applies `check` to the fields of a record's type, unless its result for that type is cached.
+    pub(crate) fn check_type(
+        &self,
+        message: &[u8],
+        check: impl FnOnce(SchemaFields) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        /// Protobuf has many encodings of each message index.
+        const CACHED_TYPES_MAX: usize = 64;
+
+        let Some(schema) = split_header(message).and_then(|(id, _)| self.schemas.get(&id)) else {
+            return Ok(());
+        };
+        let record_type = self.record_type(message);
+        let mut checked = schema.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(result) = checked.get(record_type) {
+            return result.clone();
+        }
+
+        let result = check(self.declared_fields(record_type));
+        if checked.len() < CACHED_TYPES_MAX {
+            checked.insert(record_type.to_vec(), result.clone());
+        }
+        result
     }
 
     pub(crate) fn read(&self, message: &[u8]) -> Result<Selected<Item>, DecodeError> {

@@ -41,4 +41,4 @@ pub use encoder::Encoder;
 pub use error::{DecodeError, FormatError, InvalidSchema};
 pub use framed::{WriterSchema, split_header};
 pub use options::{Format, Options};
-pub use selection::DeclaredFields;
+pub use selection::{DeclaredFields, SchemaFields};

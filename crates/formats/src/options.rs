@@ -25,6 +25,8 @@ pub struct Options {
     pub input_format: Format,
     /// Whether an incoming key supplies the first parameter: `producer.parameters.includeKey`.
     pub include_key: bool,
+    /// Whether an incoming record may have unknown fields in place of missing ones: `unknown_fields`.
+    pub ignores_unknown: bool,
     /// The columns of outgoing keys: `consumer.keys` or `consumer.key`. Defaults to the stream's key.
     pub key_columns: Option<Vec<String>>,
     /// The columns of outgoing values: `consumer.values` or `consumer.value`. Defaults to all columns.
@@ -134,6 +136,8 @@ impl Options {
     fn apply(&mut self, folded: &str, property: &Property<'_>) -> Result<bool, FormatError> {
         match folded {
             "producer.parameters.includekey" => self.include_key = property.flag()?,
+            "unknown_fields" if property.value.eq_ignore_ascii_case("ignore") => self.ignores_unknown = true,
+            "unknown_fields" => return Err(property.unsupported("the only value is ignore")),
             "consumer.keys" | "consumer.key" => self.key_columns = Some(property.columns()?),
             "consumer.values" | "consumer.value" => self.value_columns = property.columns_or_all()?,
             "config.csv.separator" => self.csv.separator = property.character()?,

@@ -106,35 +106,78 @@ pub struct DeclaredFields {
     pub names: Vec<String>,
 }
 
+/// A comparison of a schema's record type with the wanted paths.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct SchemaFields {
+    pub records: Vec<DeclaredFields>,
+    /// The indexes of the wanted paths that no record of this type can supply.
+    pub undeclared: Vec<usize>,
+    /// The dotted path of a field that supplies no wanted path.
+    pub unused: Option<String>,
+}
+
+/// The contents of a declared field.
+pub(crate) enum Nested<T> {
+    /// The possible record types of the field. A scalar has none.
+    Records(Vec<T>),
+    /// A map, whose keys are data.
+    Map,
+}
+
 impl Selection {
-    /// Lists the fields of the record type `root` and of its nested types. `fields` returns the name and the
-    /// possible record types of each field of a type.
+    /// Compares the record type `root` and its nested types with the wanted paths. `fields` returns the name
+    /// and contents of each field of a type.
     pub(crate) fn declared_fields<T>(
         &self,
         root: Vec<T>,
-        fields: impl Fn(T, Position) -> Vec<(String, Vec<T>)>,
-    ) -> Vec<DeclaredFields> {
+        fields: impl Fn(T, Position) -> Vec<(String, Nested<T>)>,
+    ) -> SchemaFields {
         /// Recursive unions can reach exponentially many types.
         const TYPES_MAX: usize = 64;
 
         let mut pending: Vec<_> =
             root.into_iter().map(|record| (record, Position::ROOT, Vec::new())).collect();
-        let mut found = Vec::new();
+        let mut found = SchemaFields::default();
+        let mut is_declared = vec![false; self.slots.len()];
         while let Some((record, position, parent)) = pending.pop()
-            && found.len() < TYPES_MAX
+            && found.records.len() < TYPES_MAX
         {
             let mut names = Vec::new();
-            for (name, types) in fields(record, position) {
-                if let Some(inner) = self.find(position, &name).filter(|inner| self.has_children(*inner)) {
-                    let path: Vec<_> = parent.iter().chain([&name]).cloned().collect();
-                    pending.extend(types.into_iter().map(|nested| (nested, inner, path.clone())));
+            for (name, nested) in fields(record, position) {
+                let path = || Vec::from_iter(parent.iter().chain([&name]).cloned());
+                let inner = self.find(position, &name);
+                let slot = inner.and_then(|inner| inner.slot);
+                if let Some(slot) = slot {
+                    is_declared[slot] = true;
+                }
+
+                match (inner.filter(|inner| self.has_children(*inner)), nested) {
+                    (Some(inner), Nested::Map) => self.mark_below(inner, &mut is_declared),
+                    (Some(inner), Nested::Records(types)) if !types.is_empty() => {
+                        pending.extend(types.into_iter().map(|nested| (nested, inner, path())));
+                    }
+                    _ if slot.is_none() && found.unused.is_none() => found.unused = Some(path().join(".")),
+                    _ => {}
                 }
                 names.push(name);
             }
-            found.push(DeclaredFields { parent, names });
+            found.records.push(DeclaredFields { parent, names });
         }
 
+        found.undeclared = (0..self.slots.len()).filter(|index| !is_declared[self.slots[*index]]).collect();
         found
+    }
+
+    /// Marks the slots of all wanted paths that continue below `position`.
+    fn mark_below(&self, position: Position, is_marked: &mut [bool]) {
+        let mut pending = Vec::from_iter(self.child(position.node, self.separator));
+        while let Some(index) = pending.pop() {
+            let node = &self.nodes[index];
+            if let Some(slot) = node.slot {
+                is_marked[slot] = true;
+            }
+            pending.extend(node.children.iter().map(|(_, child)| *child));
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use super::schema::{Schema, fixed_size, underlying};
 use crate::{
     framed::field_error,
     item::Item,
-    selection::{DeclaredFields, Position, Selected, Selection},
+    selection::{Nested, Position, SchemaFields, Selected, Selection},
 };
 use apache_avro::{
     Schema as Node, Uuid, error::Details, reader::datum::GenericDatumReader, schema::RecordSchema, util,
@@ -65,13 +65,19 @@ impl Reader {
     }
 
     /// Lists the schema's fields. A field that is selected by an alias appears under that alias.
-    pub(crate) fn declared_fields(&self) -> Vec<DeclaredFields> {
+    pub(crate) fn declared_fields(&self) -> SchemaFields {
         self.selection.declared_fields(self.records(self.schema.root()), |record, position| {
             let fields = record.fields.iter().zip(&self.schema.annotations(&record.name).fields);
             Vec::from_iter(fields.map(|(field, annotations)| {
                 let mut names = [&field.name].into_iter().chain(&annotations.aliases);
                 let name = names.find(|name| self.selection.find(position, name).is_some());
-                (name.unwrap_or(&field.name).clone(), self.records(&field.schema))
+                let is_map = |node: &Node| matches!(node, Node::Map(_));
+                let nested = match &field.schema {
+                    Node::Map(_) => Nested::Map,
+                    Node::Union(union) if union.variants().iter().any(is_map) => Nested::Map,
+                    node => Nested::Records(self.records(node)),
+                };
+                (name.unwrap_or(&field.name).clone(), nested)
             }))
         })
     }

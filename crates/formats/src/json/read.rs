@@ -1,7 +1,8 @@
 //! Decodes a JSON object or array into procedure parameters.
 //!
 //! An unknown member of a plain object is an error, because it is probably misspelled. After a Confluent
-//! header, it is ignored, because the producer's schema may evolve. The schema itself is not needed.
+//! header, the producer's schema may gain fields, so it is an error only if a parameter is missing. The
+//! schema itself is not needed.
 
 use crate::{
     decoder::Field,
@@ -21,7 +22,10 @@ use tollgate_schema::{codec::ParamWriter, types::Type};
 
 /// A JSON message decoder.
 #[derive(Clone, Debug)]
-pub(crate) struct JsonReader(pub(crate) Arc<Selection>);
+pub(crate) struct JsonReader {
+    pub(crate) selection: Arc<Selection>,
+    pub(crate) ignores_unknown: bool,
+}
 
 impl JsonReader {
     /// Appends one parameter for each of `fields`. `key_field` is the parameter already read from the key.
@@ -38,9 +42,10 @@ impl JsonReader {
         let mut record = Record {
             fields,
             key_field,
-            selection: &self.0,
-            ignores_unknown: framed.is_some(),
-            values: Selected::new(&self.0),
+            selection: &self.selection,
+            allows_unknown: framed.is_some() || self.ignores_unknown,
+            unknown: None,
+            values: Selected::new(&self.selection),
             count: 0,
             is_object: true,
             error: None,
@@ -57,6 +62,9 @@ impl JsonReader {
             match record.values.get(index).map_err(|_| field.duplicate())? {
                 Some(raw) => put(raw, field.target, writer).map_err(|reason| field.error(reason))?,
                 None if record.is_object && field.target.is_optional() => {
+                    if let Some(unknown) = record.unknown.as_ref().filter(|_| !self.ignores_unknown) {
+                        return Err(field.renamed(unknown));
+                    }
                     field.target.omitted(writer).map_err(|reason| field.error(reason))?;
                 }
                 None => {
@@ -78,7 +86,9 @@ struct Record<'a> {
     fields: &'a [Field],
     key_field: Option<&'a Field>,
     selection: &'a Selection,
-    ignores_unknown: bool,
+    allows_unknown: bool,
+    /// The first member that supplies no parameter.
+    unknown: Option<String>,
     values: Selected<&'a str>,
     /// The number of values found so far.
     count: usize,
@@ -121,7 +131,9 @@ impl<'a> Record<'a> {
             }
             Some(Position { slot: Some(slot), depth, .. }) => self.store(slot, depth, value),
             Some(_) if value == "null" => {}
-            _ if self.ignores_unknown => {}
+            _ if self.allows_unknown => {
+                self.unknown.get_or_insert_with(|| excerpt(name.as_bytes()));
+            }
             _ => {
                 let error = match self.key_field.filter(is_named) {
                     Some(field) => field.duplicate(),
@@ -203,7 +215,23 @@ mod tests {
         Decoder,
         tests::{decoded, options, parameter},
     };
+    use tollgate_procedures::parameter::Parameter;
     use tollgate_schema::{types::Type, value::Value};
+
+    #[test]
+    fn framed_record_cannot_have_both_unknown_and_missing_fields() {
+        let parameters = [Parameter { nullable: true, ..parameter("a", Type::Integer) }];
+        let decode = |properties: &[_], json: &str| {
+            let decoder = Decoder::new(&parameters, &options(properties)).unwrap();
+            decoded(&decoder, None, Some(&[&[0; 5], json.as_bytes()].concat()))
+        };
+
+        let json = ("topic.format", "json");
+        assert!(decode(&[json], r#"{"b": 1}"#).unwrap_err().to_string().contains("unknown field b"));
+        assert_eq!(decode(&[json], r#"{"b": 1, "a": null}"#), Ok(vec![Value::Null]));
+        assert_eq!(decode(&[json], "{}"), Ok(vec![Value::Null]));
+        assert_eq!(decode(&[json, ("unknown_fields", "ignore")], r#"{"b": 1}"#), Ok(vec![Value::Null]));
+    }
 
     #[test]
     fn shadowed_object_still_supplies_its_fields() {

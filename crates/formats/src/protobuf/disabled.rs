@@ -3,7 +3,7 @@
 use crate::{
     item::Item,
     schema::SchemaSource,
-    selection::{DeclaredFields, Selected, Selection},
+    selection::{SchemaFields, Selected, Selection},
 };
 use std::{convert::Infallible, sync::Arc};
 
@@ -41,7 +41,7 @@ impl Reader {
         match self.0 {}
     }
 
-    pub(crate) fn declared_fields(&self, _: &[u8]) -> Vec<DeclaredFields> {
+    pub(crate) fn declared_fields(&self, _: &[u8]) -> SchemaFields {
         match self.0 {}
     }
 

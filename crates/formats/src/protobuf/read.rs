@@ -7,7 +7,7 @@ use super::Schema;
 use crate::{
     framed::field_error,
     item::Item,
-    selection::{DeclaredFields, Position, Selected, Selection},
+    selection::{Nested, Position, SchemaFields, Selected, Selection},
 };
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value,
@@ -76,13 +76,15 @@ impl Reader {
     }
 
     /// Lists the fields of the message type that `indexes` identifies.
-    pub(crate) fn declared_fields(&self, mut indexes: &[u8]) -> Vec<DeclaredFields> {
+    pub(crate) fn declared_fields(&self, mut indexes: &[u8]) -> SchemaFields {
         self.selection.declared_fields(Vec::from_iter(self.message_type(&mut indexes)), |message, _| {
             Vec::from_iter(message.fields().map(|field| {
                 // The keys of maps and of `google.protobuf.Struct` are data.
-                let has_fields = |nested: &MessageDescriptor| !field.is_map() && !is_wrapper(nested);
-                let nested = field.kind().as_message().cloned().filter(has_fields);
-                (field.name().to_owned(), Vec::from_iter(nested))
+                let nested = match field.kind().as_message() {
+                    Some(message) if field.is_map() || is_wrapper(message) => Nested::Map,
+                    message => Nested::Records(Vec::from_iter(message.cloned())),
+                };
+                (field.name().to_owned(), nested)
             }))
         })
     }

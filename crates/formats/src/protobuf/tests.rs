@@ -39,6 +39,17 @@ fn read(data: &[u8], name: &str, target: Type) -> Result<Value, String> {
 }
 
 #[test]
+fn undeclared_field_fails_unless_it_could_be_a_map_key() {
+    for name in ["amount", "device_model", "tip_cents"] {
+        let error = read(&[0], name, Type::Integer).unwrap_err();
+        assert!(error.contains("is missing, but the record has the unknown field id"), "{error}");
+    }
+    for name in ["known_a_id", "extra_a"] {
+        assert_eq!(read(&[0], name, Type::Integer), Ok(Value::Null));
+    }
+}
+
+#[test]
 fn selects_and_converts_fields() {
     let payment = super::Schema::parse(&source(PAYMENT)).unwrap().0.messages().next().unwrap();
     // A `|` separates messages that are concatenated, and therefore merged.

@@ -169,6 +169,7 @@ fn only_near_misses_of_missing_fields_warn() {
         let text = "unknown field; did you mean email?";
         assert_eq!(read(UnknownFields::Warn, &more), format!("{name}: {text}"));
         assert_eq!(read(UnknownFields::Reject, &more), format!("error {name}: {text}"));
+        assert_eq!(read(UnknownFields::default(), &more), format!("error {name}: {text}"));
         assert_eq!(read(UnknownFields::Ignore, &more), "");
         assert_eq!(read(UnknownFields::Warn, &format!(r#"{more}, "email": null"#)), "");
     }

@@ -83,6 +83,9 @@ pub(crate) struct EventDefinition {
     pub(crate) inputs: Members<Spanned<Shorthand<InputDefinition>>>,
     #[serde(default)]
     pub(crate) unknown_fields: UnknownFields,
+    /// The columns whose fields may be missing even if that suggests a rename.
+    #[serde(default)]
+    pub(crate) optional_fields: Vec<Spanned<String>>,
     /// The columns that are tokenized and never stored in plaintext.
     #[serde(default)]
     pub(crate) tokens: Vec<Spanned<String>>,

@@ -114,12 +114,25 @@ impl PolicyCompiler<'_> {
         self.tokens(&mut event.table);
         self.currency(definition, table, &mut event);
         self.computed_inputs(definition, table, &mut event.table)?;
+        self.check_optional_fields(definition, &event.table);
 
         event.table.column_sources = self.column_sources(table, &event, &output, offset, |column| {
             column == time || event.table.label == Some(column)
         });
 
         Some(event)
+    }
+
+    fn check_optional_fields(&mut self, definition: &EventDefinition, event: &EventTable) {
+        let known = || event.fields().iter().map(|field| field.name.as_str());
+        for entry in &definition.optional_fields {
+            let name = entry.get_ref();
+            if !known().any(|known| known.eq_ignore_ascii_case(name)) {
+                let hint = did_you_mean(name, known());
+                let message = format!("optional_fields: {name} is not a column that callers supply{hint}");
+                self.diagnostics.error(entry.span().start, message);
+            }
+        }
     }
 
     /// Reports the remaining unknown columns of an invalid `[event]`, and returns an event with the columns
@@ -456,6 +469,16 @@ impl PolicyCompiler<'_> {
                 }
                 Err(message) => self.diagnostics.error(definition.span().start, message),
             }
+        }
+
+        let definition = self.definition.event.as_ref();
+        let optional = definition.map_or(&[][..], |event| &event.optional_fields);
+        let time_mode = definition.and_then(|event| event.time_mode.as_ref());
+        let is_arrival = time_mode.is_some_and(|mode| *mode.get_ref() == TimeMode::Arrival);
+        for (input, parameter) in inputs.iter_mut().zip(event.table.fields()) {
+            input.is_optional =
+                optional.iter().any(|name| name.get_ref().eq_ignore_ascii_case(&parameter.name))
+                    || is_arrival && event.table.is_time(parameter);
         }
 
         // By declaring a scale, the user has requested rounding.

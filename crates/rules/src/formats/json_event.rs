@@ -29,7 +29,8 @@ pub enum MessageError {
 ///
 /// # Errors
 ///
-/// Returns an error if the JSON is malformed, a value is invalid, or a required member is missing.
+/// Returns an error if the JSON is malformed, a value is invalid, or a required member is missing or appears
+/// to have been renamed.
 pub fn read(
     message: &[u8],
     inputs: &[Input],
@@ -43,20 +44,36 @@ pub fn read(
         Ok(text) => serde_json::from_str(text),
         Err(_) => serde_json::from_slice(message),
     };
-    let mut objects = Objects { root: Object::new(root.map_err(malformed)?), inner: Vec::new() };
-    let members = inputs.iter().map(|input| objects.find(&input.path).map(|found| found.map(RawValue::get)));
+    let mut objects =
+        Objects { root: Object::new(root.map_err(malformed)?), inner: Vec::new(), was_absent: false };
+    let mut missing = None;
+    let members = inputs.iter().map(|input| {
+        let found = objects.find(&input.path);
+        if std::mem::take(&mut objects.was_absent) && !input.is_optional {
+            missing.get_or_insert(input);
+        }
+        found.map(|found| found.map(RawValue::get))
+    });
     let converted = convert(members, inputs, parameters, out);
 
     // Look for misspellings even if the conversion failed, because one may be the cause.
     let mut warning = None;
+    let mut unknown_path = None;
     let inner = objects.inner.iter().map(|(path, object)| (*path, object));
     for (path, object) in [(&[][..], &objects.root)].into_iter().chain(inner) {
         // With over 64 members, bits are shared. That can only cause an unnecessary check.
         let has_unused = (object.used.get().count_ones() as usize) < object.members.len();
+        let names = object.members.iter().map(|(name, _)| &**name);
+        if has_unused && missing.is_some() && unknown_path.is_none() && unknown.rejects_renames() {
+            unknown_path = unknown_fields::first(inputs, path, names.clone());
+        }
         if has_unused && (object.lacks_member.get() || unknown == UnknownFields::Reject) {
-            let names = object.members.iter().map(|(name, _)| &**name);
             warning = warning.or(unknown_fields::check(unknown, inputs, path, names)?);
         }
+    }
+
+    if let (Ok(()), Some(missing), Some(unknown_path)) = (&converted, missing, unknown_path) {
+        return Err(warning.unwrap_or_else(|| unknown_fields::renamed(missing, &unknown_path)));
     }
 
     match (converted, warning) {
@@ -170,6 +187,8 @@ fn is_empty(raw: &str) -> bool {
 struct Objects<'a, 'p> {
     root: Object<'a>,
     inner: Vec<(&'p [String], Object<'a>)>,
+    /// Whether a lookup has failed because a member is absent, as opposed to a parent being null.
+    was_absent: bool,
 }
 
 impl<'a, 'p> Objects<'a, 'p> {
@@ -202,6 +221,7 @@ impl<'a, 'p> Objects<'a, 'p> {
             }
             (None, None) => {
                 object.lacks_member.set(true);
+                self.was_absent = true;
                 Ok(None)
             }
         }

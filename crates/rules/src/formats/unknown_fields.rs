@@ -1,4 +1,4 @@
-//! Finds the fields of a message that a policy does not read, and recognizes likely misspellings among them.
+//! Finds the fields of a message that a policy does not read, and recognizes likely renames and misspellings.
 
 use super::{json_event::MessageError, member_error};
 use crate::model::{Input, UnknownFields};
@@ -51,8 +51,7 @@ pub fn check<'a>(
         return Ok(None);
     }
 
-    let expected: SmallVec<[&str; 32]> =
-        inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect();
+    let expected = expected_names(inputs, parent);
     let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
     let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::new(name))).collect();
     let mut unknown = names.filter(|name| expected.iter().all(|wanted| wanted != name));
@@ -78,4 +77,35 @@ pub fn check<'a>(
         return Err(warning.unwrap_or_else(|| error(name, "remove it, or add it to the policy")));
     }
     Ok(warning)
+}
+
+fn expected_names<'a>(inputs: &'a [Input], parent: &[String]) -> SmallVec<[&'a str; 32]> {
+    inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect()
+}
+
+/// Returns the dotted path of the first of the field `names` of the object at `parent` that no input reads.
+pub(super) fn first<'a>(
+    inputs: &[Input],
+    parent: &[String],
+    mut names: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let expected = expected_names(inputs, parent);
+    let name = names.find(|name| expected.iter().all(|wanted| wanted != name))?;
+    Some(String::from_iter(parent.iter().flat_map(|outer| [outer.as_str(), "."]).chain([name])))
+}
+
+/// Returns the error for a message that lacks the field of `missing` and has the field at the path `unknown`.
+pub fn renamed(missing: &Input, unknown: &str) -> MessageError {
+    let reason = format!(
+        "is missing, but the message has the unknown field {unknown:.NAME_BYTES_MAX$}, which may be its new \
+         name; send the field, even as null, or add its column to optional_fields in [event]"
+    );
+    member_error(missing.member(), reason)
+}
+
+/// Returns the error for a record whose schema does not declare the field of `missing`.
+pub fn removed(missing: &Input) -> MessageError {
+    let reason = "is missing from the record's schema; declare the field, or add its column to optional_fields \
+                  in [event]";
+    member_error(missing.member(), reason)
 }

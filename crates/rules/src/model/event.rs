@@ -70,6 +70,11 @@ pub struct EventTable {
 }
 
 impl EventTable {
+    /// Returns whether one of [`EventTable::fields`] is the event's timestamp.
+    pub fn is_time(&self, field: &Parameter) -> bool {
+        self.names[self.time] == field.name
+    }
+
     /// Returns whether the caller's timestamp determines an event's position in windows.
     pub fn uses_caller_time(&self) -> bool {
         self.is_time_given && self.time_bounds.mode != TimeMode::Arrival

@@ -92,13 +92,22 @@ impl FromStr for OnError {
 
 /// The handling of message fields that a policy does not read, as set by `unknown_fields` in `[event]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub enum UnknownFields {
-    /// Accepts the event, but reports a field whose name resembles that of a missing field.
+    /// Rejects an event that also lacks a field, because that field may have been renamed.
     #[default]
+    RejectIfMissing,
+    /// Accepts the event, but reports a field whose name resembles that of a missing field.
     Warn,
     Reject,
     Ignore,
+}
+
+impl UnknownFields {
+    /// Returns whether a field that appears to have been renamed or removed is an error.
+    pub fn rejects_renames(self) -> bool {
+        matches!(self, UnknownFields::RejectIfMissing | UnknownFields::Reject)
+    }
 }
 
 /// The location of a column's value in a message.
@@ -107,6 +116,8 @@ pub struct Input {
     /// The field names, outermost first.
     pub path: Vec<String>,
     pub conversion: Conversion,
+    /// Whether the field may be missing even if that suggests a rename, as set by `optional_fields`.
+    pub is_optional: bool,
 }
 
 /// The conversion from a message field to a column value.
@@ -137,7 +148,7 @@ const CONVERSIONS: [(&str, Conversion); 5] = [
 impl Input {
     /// Maps a column to the top-level field of the same name.
     pub fn named(column: &str) -> Input {
-        Input { path: vec![column.to_ascii_lowercase()], conversion: Conversion::Value }
+        Input { path: vec![column.to_ascii_lowercase()], conversion: Conversion::Value, is_optional: false }
     }
 
     /// Parses a dotted path such as `device.id`, or a conversion such as `seconds(timestamp)`.
@@ -168,7 +179,7 @@ impl Input {
             ));
         }
 
-        Ok(Input { path, conversion })
+        Ok(Input { path, conversion, is_optional: false })
     }
 
     /// Returns the dotted path, such as `device_info.device_id`.
