@@ -427,11 +427,7 @@ impl Registry {
     pub fn pack(self, pack: &PackDef) -> Result<Registry, RegistryError> {
         // Validate the schema first so that errors point into the pack's file.
         pack_schema::declare(pack)?;
-        let mut registry = self.schema(&pack.name, pack_schema::schema_of(pack), [])?;
-        if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
-            registry.warnings.push(format!("pack {}: {}", pack.name, pack_schema::NO_ROWS));
-        }
-
+        let registry = self.schema(&pack.name, pack_schema::schema_of(pack), [])?;
         registry.schema(&pack.name, &pack_schema::ddl_of_rules(pack), [])
     }
 

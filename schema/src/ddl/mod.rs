@@ -12,6 +12,7 @@
 mod check;
 mod compare;
 pub mod declare;
+mod deviation;
 mod error;
 mod keys;
 pub mod migration;

@@ -2,7 +2,11 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::{DdlError, DdlErrorKind, DdlWarning, Dialect, Position, Result, statement::Name};
+use super::{
+    DdlError, DdlErrorKind, Dialect, Position, Result,
+    deviation::{Deviation, Risk},
+    statement::Name,
+};
 use crate::lexer::{Cursor, Kind, Lexer, SyntaxError, Token};
 
 /// The maximum size of the DDL in one script, in bytes.
@@ -19,7 +23,7 @@ pub(super) struct Tokens<'a> {
     text: &'a str,
     all: &'a [Token<'a>],
     cursor: Cursor<'a, DdlError>,
-    warnings: Vec<DdlWarning>,
+    deviations: Vec<Deviation>,
     copied_bytes: usize,
     /// Whether the DDL was sent to a running server, rather than read from a schema file or a stored catalog.
     pub(super) is_live: bool,
@@ -55,7 +59,7 @@ impl<'a> Tokens<'a> {
             text,
             all,
             cursor: Cursor::new(all),
-            warnings: Vec::new(),
+            deviations: Vec::new(),
             copied_bytes: 0,
             is_live: false,
             dialect: Dialect::VoltDb,
@@ -81,12 +85,12 @@ impl<'a> Tokens<'a> {
     }
 
     /// Reports a clause that is not applied as written. In PostgreSQL's dialect, this fails the script.
-    pub(super) fn warn(&mut self, at: Position, message: String) {
-        self.warnings.push(DdlWarning { at, message });
+    pub(super) fn deviate(&mut self, risk: Risk, at: Position, message: String) {
+        self.deviations.push(Deviation { risk, at, message });
     }
 
-    pub(super) fn into_warnings(self) -> Vec<DdlWarning> {
-        self.warnings
+    pub(super) fn into_deviations(self) -> Vec<Deviation> {
+        self.deviations
     }
 
     /// Returns the remaining tokens of the current statement.

@@ -13,7 +13,7 @@ pub const SCHEMA_FILE: &str = "schema.sql";
 
 /// The warning for DML in a pack's schema. Packs can be redeployed and rolled back, so there is no
 /// well-defined time to run it.
-pub const NO_ROWS: &str = "rows in a pack's schema are ignored; insert them with `tollgate load` or SQL";
+const NO_ROWS: &str = "a pack's schema cannot contain rows; insert them with `tollgate load` or SQL";
 
 /// Returns a catalog that contains only this pack, and the warnings about its DDL.
 ///
@@ -57,7 +57,8 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
     }
 
     if let Some(row) = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first() {
-        warnings.push(DdlWarning { at: row.at, message: NO_ROWS.to_string() });
+        let error = Diagnostic::error_at(SCHEMA_FILE, row.at.line, row.at.column, NO_ROWS.to_string());
+        return Err(invalid(vec![error]));
     }
 
     Ok((declared, warnings))

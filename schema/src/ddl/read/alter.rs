@@ -3,6 +3,7 @@
 use super::{
     super::{
         Result,
+        deviation::Risk,
         statement::{AlterTable, Constraints, Statement, TableChange},
         tokens::Tokens,
     },
@@ -87,7 +88,7 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange> {
         let column = columns::column(tokens, &mut constraints)?;
         if constraints != Constraints::default() {
             let message = "a constraint in ALTER COLUMN is ignored: use ADD CONSTRAINT";
-            tokens.warn(column.name.at, message.to_owned());
+            tokens.deviate(Risk::Silent, column.name.at, message.to_owned());
         }
 
         return Ok(TableChange::AlterColumn(column));

@@ -2,6 +2,7 @@
 
 use super::super::{
     DdlError, DdlErrorKind, Result,
+    deviation::Risk,
     statement::{Check, Column, Constraints, Default, Key, KeyKind, Literal, LiteralKind, Name},
     tokens::{Tokens, upper_name},
 };
@@ -119,10 +120,10 @@ pub(super) fn check(tokens: &mut Tokens<'_>, name: Option<Name>, followers: &[&s
     Ok(Check { name, sql, at })
 }
 
-/// Skips an unsupported constraint with a warning. Stops at the end of the list item or at a word in `ends`.
+/// Skips an unsupported constraint. Stops at the end of the list item or at a word in `ends`.
 pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
     let message = format!("constraint {} is ignored: it will not be enforced", tokens.found());
-    tokens.warn(tokens.at(), message);
+    tokens.deviate(Risk::Silent, tokens.at(), message);
     let mut depth = 0_usize;
     loop {
         tokens.take();
@@ -141,7 +142,7 @@ pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
 fn geography(tokens: &mut Tokens<'_>) -> Result<Type> {
     let message = format!("{} is stored as VARCHAR: geospatial functions are not supported", tokens.found());
     let mut max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
-    tokens.warn(tokens.at(), message);
+    tokens.deviate(Risk::Harmless, tokens.at(), message);
     tokens.take();
 
     if tokens.is_next("(") {
@@ -255,7 +256,8 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type> {
     }
 
     if max > VARCHAR_CHARACTERS_MAX && !in_bytes {
-        tokens.warn(
+        tokens.deviate(
+            Risk::Harmless,
             at,
             format!(
                 "VARCHAR({max}) holds {max} bytes, not characters: write VARCHAR({max} BYTES), or at most \
@@ -286,7 +288,7 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type> {
         let message = format!(
             "DECIMAL({precision}, {scale}) is treated as DECIMAL(38, 12): precision and scale are fixed"
         );
-        tokens.warn(at, message);
+        tokens.deviate(Risk::Harmless, at, message);
     }
 
     Ok(Type::Decimal)

@@ -21,6 +21,7 @@ mod view;
 
 use super::{
     DdlError, DdlErrorKind, DdlWarning, Dialect, Input,
+    deviation::Deviation,
     statement::{Drop, DropKind, KeyKind, Statement},
     tokens::{Tokens, check_length, tokenize, upper_name},
 };
@@ -31,8 +32,8 @@ pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
     read(&mut Tokens::new(text, &tokenize(text)?), None)
 }
 
-/// Parses user-written DDL, skipping unsupported features with a warning. If `is_script` is set, also skips
-/// sqlcmd commands and statements that are not DDL.
+/// Parses user-written DDL, skipping unsupported features with a warning if that is harmless or the script
+/// consents. If `is_script` is set, also skips sqlcmd commands and statements that are not DDL.
 pub(super) fn script<'a>(
     input: impl Into<Input<'a>>,
     is_script: bool,
@@ -51,17 +52,25 @@ pub(super) fn script<'a>(
     tokens.dialect = dialect;
 
     let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
-    let mut warnings = tokens.into_warnings();
-    warnings.extend(unsupported_objects.skipped.into_warnings());
-    warnings.sort_by_key(|warning| warning.at);
+    let has_consent = unsupported_objects.skipped.has_consent;
+    let deviations = deviations(tokens, unsupported_objects);
     if dialect == Dialect::PostgreSql
-        && let Some(DdlWarning { at, message }) = warnings.first()
+        && let Some(Deviation { at, message, .. }) = deviations.first()
     {
         let message = format!("this clause is not supported; remove it (with VoltDB conventions, {message})");
         return Err(DdlErrorKind::Unsupported.at(*at, message));
     }
 
-    Ok((statements, warnings))
+    let warnings = deviations.into_iter().map(|deviation| deviation.accept(has_consent));
+    Ok((statements, warnings.collect::<Result<_, _>>()?))
+}
+
+/// Returns the deviations of a script that has been read, in source order.
+fn deviations(tokens: Tokens<'_>, unsupported_objects: UnsupportedObjects) -> Vec<Deviation> {
+    let mut deviations = tokens.into_deviations();
+    deviations.extend(unsupported_objects.skipped.into_deviations());
+    deviations.sort_by_key(|deviation| deviation.at);
+    deviations
 }
 
 fn read(

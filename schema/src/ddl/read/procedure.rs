@@ -3,6 +3,7 @@
 use super::{
     super::{
         DdlError, Result,
+        deviation::Risk,
         statement::{CreateProcedure, Name, PartitionOn, Statement},
         tokens::{Tokens, check_name},
     },
@@ -51,7 +52,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement> {
             partition = Some(partition_on(tokens, plpgsql.as_ref())?);
             if tokens.accept("AND") {
                 let message = "a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure";
-                tokens.warn(start, message.to_string());
+                tokens.deviate(Risk::Harmless, start, message.to_string());
                 partition_on(tokens, plpgsql.as_ref())?;
                 partition = None;
             }

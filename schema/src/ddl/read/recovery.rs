@@ -6,7 +6,7 @@ use super::{
         statement::Statement,
         tokens::{Tokens, tokenize, upper_name},
     },
-    UnsupportedObjects, next_statement, table,
+    UnsupportedObjects, deviations, next_statement, table,
 };
 
 /// The result of parsing one statement.
@@ -28,7 +28,7 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
     loop {
         while tokens.accept(";") {}
         if tokens.at_end() || failures == errors_max {
-            return Ok(attempts);
+            break;
         }
 
         let words = Vec::from_iter(tokens.statement().filter_map(upper_name));
@@ -50,6 +50,12 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
         };
         attempts.push(Attempt { words, result });
     }
+
+    let has_consent = unsupported.skipped.has_consent;
+    let deviations = deviations(tokens, unsupported).into_iter();
+    let refused = deviations.filter_map(|deviation| deviation.accept(has_consent).err());
+    attempts.push(Attempt { words: Vec::new(), result: Err(refused.take(errors_max).collect()) });
+    Ok(attempts)
 }
 
 /// Appends the errors in the column list that follow the statement's first error.

@@ -3,6 +3,7 @@
 use super::{
     super::{
         DdlErrorKind, Result,
+        deviation::Risk,
         statement::{Column, Constraints, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
@@ -27,7 +28,7 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement> {
 }
 
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
-/// (…)]]` clause with a warning. Returns `true` for MIGRATE.
+/// (…)]]` clause. Returns `true` for MIGRATE.
 pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool> {
     let at = tokens.at();
     let migrates = tokens.accept("MIGRATE");
@@ -60,7 +61,7 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool>
         )
     };
 
-    tokens.warn(at, message);
+    tokens.deviate(Risk::Silent, at, message);
     Ok(migrates)
 }
 

@@ -2,7 +2,8 @@
 //! migration. These objects are skipped and reported by name, as are the objects that depend on them.
 
 use super::super::{
-    Position, Result,
+    Result,
+    deviation::Risk,
     script::SkippedStatements,
     statement::{DropKind, Name, Statement, TableChange},
     tokens::{Tokens, upper_name},
@@ -50,24 +51,28 @@ impl UnsupportedObjects {
             pairs.any(|(left, right)| left.is(first) && right.is(second))
         };
 
-        let (words, effect) = if tokens.is_next("CREATE FUNCTION") && has("FROM", "METHOD") {
-            (2, "the function cannot be called from SQL")
+        let (words, risk, effect) = if tokens.is_next("CREATE FUNCTION") && has("FROM", "METHOD") {
+            (2, Risk::Harmless, "the function cannot be called from SQL")
         } else if tokens.is_next("CREATE AGGREGATE") {
-            (3, "the function cannot be called from SQL")
+            (3, Risk::Harmless, "the function cannot be called from SQL")
         } else if tokens.is_next("CREATE TASK") && has("FROM", "CLASS") {
-            (2, "tasks cannot use Java classes; use ON SCHEDULE … PROCEDURE … instead")
+            (2, Risk::Silent, "tasks cannot use Java classes; use ON SCHEDULE … PROCEDURE … instead")
         } else if tokens.is_next("DR TABLE") {
-            (2, "replication to other databases is not supported; within a cluster, every node has all rows")
+            (
+                2,
+                Risk::Silent,
+                "replication to other databases is not supported; within a cluster, every node has all rows",
+            )
         } else if tokens.is_next("EXPORT TABLE") {
-            (2, "tables cannot be exported this way; use CREATE STREAM instead")
+            (2, Risk::Silent, "tables cannot be exported this way; use CREATE STREAM instead")
         } else if tokens.is_next("IMPORT CLASS") {
-            (2, "Java classes are not supported")
+            (2, Risk::Harmless, "Java classes are not supported")
         } else if tokens.is_next("DROP FUNCTION") {
             let is_conditional = has("IF", "EXISTS");
             if tokens.is_postgresql() && !is_conditional {
                 return Err(tokens.unsupported("DROP FUNCTION"));
             }
-            (0, "")
+            (0, Risk::Harmless, "")
         } else {
             return Ok(false);
         };
@@ -79,7 +84,7 @@ impl UnsupportedObjects {
         if words > 0 {
             let name = tokens.dotted_name("a name")?.text.to_ascii_uppercase();
             let subject = tokens.normalized_text_from(start);
-            self.skipped.add(&subject, effect, at);
+            self.skipped.add(risk, &subject, effect, at);
             match subject.split(' ').nth(words - 1) {
                 Some("FUNCTION") => self.functions.push(name),
                 Some("TASK") => self.others.push(name),
@@ -105,19 +110,19 @@ impl UnsupportedObjects {
             Statement::AlterTable(alter) if self.migrating.contains(&alter.name.text) => {
                 if matches!(alter.change, TableChange::SetTtl(_)) {
                     let effect = "it would delete rows without migrating them";
-                    self.skipped.add(&format!("the TTL of {}", alter.name.text), effect, alter.name.at);
+                    self.skipped.add(
+                        Risk::Silent,
+                        &format!("the TTL of {}", alter.name.text),
+                        effect,
+                        alter.name.at,
+                    );
                     return None;
                 }
             }
             Statement::CreateIndex(create) if self.is_skipped(&create.table) => return None,
             Statement::CreateTask(create) if self.is_skipped(&create.procedure) => {
-                self.record_skipped(
-                    "task",
-                    &create.name,
-                    create.name.at,
-                    "",
-                    "its procedure is also ignored",
-                );
+                let subject = format!("task {}", create.name.text);
+                self.record_skipped(Risk::Silent, &create.name, &subject, "its procedure is also ignored");
                 return None;
             }
             Statement::PartitionProcedure { name, .. } if self.is_skipped(name) => return None,
@@ -153,12 +158,13 @@ impl UnsupportedObjects {
         });
 
         let Some((needed, effect)) = need else { return Some(()) };
-        self.record_skipped(kind, name, name.at, &format!(", which uses {needed},"), effect);
+        let subject = format!("{kind} {}, which uses {needed},", name.text);
+        self.record_skipped(Risk::Harmless, name, &subject, effect);
         None
     }
 
-    fn record_skipped(&mut self, kind: &str, name: &Name, at: Position, remark: &str, effect: &'static str) {
+    fn record_skipped(&mut self, risk: Risk, name: &Name, subject: &str, effect: &'static str) {
         self.others.push(name.text.clone());
-        self.skipped.add(&format!("{kind} {}{remark}", name.text), effect, at);
+        self.skipped.add(risk, subject, effect, name.at);
     }
 }

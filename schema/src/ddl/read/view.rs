@@ -4,6 +4,7 @@
 use super::{
     super::{
         Dialect, Result,
+        deviation::Risk,
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
         tokens::{Tokens, mixed_case},
     },
@@ -79,7 +80,11 @@ fn materialized_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name
     let sql = tokens.text_from(start).to_owned();
     if tokens.accept("USING") {
         let at = table::ttl(tokens)?.at;
-        tokens.warn(at, format!("the TTL of view {} is ignored: its groups do not expire", name.text));
+        tokens.deviate(
+            Risk::Silent,
+            at,
+            format!("the TTL of view {} is ignored: its groups do not expire", name.text),
+        );
     }
     if !matches!(tokens.peek().text, ";" | "") {
         return Err(tokens.unsupported(&format!("{} in a materialized view", tokens.found())));

@@ -1,7 +1,7 @@
 //! Support for schema files written for VoltDB's `sqlcmd`, which mix DDL with shell commands and other SQL.
 //!
 //! `pieces` splits a file into statements, and `source` expands `FILE` includes. This module extracts the DDL
-//! and generates warnings for the parts that are ignored.
+//! and reports the parts that are ignored.
 
 mod call;
 mod pieces;
@@ -11,7 +11,10 @@ pub use call::{CallSyntaxError, parse_call};
 pub use pieces::{Piece, PieceKind, pieces};
 pub use source::{FindFile, Source};
 
-use super::{DdlWarning, Position};
+use super::{
+    Position,
+    deviation::{Deviation, Risk, is_consent},
+};
 
 const REASON_UNSUPPORTED_CODE: &str =
     "procedures must be written in SQL, or in Rust and compiled into the server";
@@ -22,10 +25,15 @@ const DML_KEYWORDS: [&str; 7] = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCA
 
 /// The skipped statements. Consecutive ones with the same subject and reason share an entry.
 #[derive(Debug, Default)]
-pub(super) struct SkippedStatements(Vec<SkippedGroup>);
+pub(super) struct SkippedStatements {
+    groups: Vec<SkippedGroup>,
+    /// Whether the script contains `SET ignore_unsupported = on`.
+    pub(super) has_consent: bool,
+}
 
 #[derive(Debug)]
 struct SkippedGroup {
+    risk: Risk,
     subject: String,
     effect: &'static str,
     first: Position,
@@ -34,19 +42,21 @@ struct SkippedGroup {
 }
 
 /// Returns `None` if the piece should be parsed as DDL, `Some(None)` to skip it silently, or
-/// `Some(Some(reason))` to skip it with a warning.
-fn skip_reason(piece: &Piece<'_>) -> Option<Option<&'static str>> {
+/// `Some(Some((risk, reason)))` to skip and report it.
+fn skip_reason(piece: &Piece<'_>) -> Option<Option<(Risk, &'static str)>> {
     Some(Some(match (piece.kind, piece.word().as_str()) {
-        (PieceKind::Command, "LOAD" | "REMOVE") => REASON_UNSUPPORTED_CODE,
+        (PieceKind::Command, "LOAD" | "REMOVE") => (Risk::Harmless, REASON_UNSUPPORTED_CODE),
         (PieceKind::Command, "FILE") if piece.batch_end().is_some() => return Some(None),
-        (PieceKind::Command, "FILE") => "the included file was not found relative to this file",
-        (PieceKind::Command, _) => REASON_OUTPUT_ONLY,
+        (PieceKind::Command, "FILE") => {
+            (Risk::Silent, "the included file was not found relative to this file")
+        }
+        (PieceKind::Command, _) => (Risk::Harmless, REASON_OUTPUT_ONLY),
         (PieceKind::Statement, word) if DML_KEYWORDS.contains(&word) => return Some(None),
         (PieceKind::Statement, "SELECT" | "WITH" | "EXPLAIN" | "EXPLAINPROC" | "EXPLAINVIEW") => {
-            REASON_OUTPUT_ONLY
+            (Risk::Harmless, REASON_OUTPUT_ONLY)
         }
         (PieceKind::Statement, "SET") => {
-            "server settings belong in the configuration file (see `tollgate init`)"
+            (Risk::Harmless, "server settings belong in the configuration file (see `tollgate init`)")
         }
         _ => return None,
     }))
@@ -59,13 +69,14 @@ fn is_groovy(piece: &Piece<'_>) -> bool {
 }
 
 impl SkippedStatements {
-    pub(super) fn add(&mut self, subject: &str, effect: &'static str, at: Position) {
-        match self.0.last_mut().filter(|group| group.subject == subject && group.effect == effect) {
+    pub(super) fn add(&mut self, risk: Risk, subject: &str, effect: &'static str, at: Position) {
+        match self.groups.last_mut().filter(|group| group.subject == subject && group.effect == effect) {
             Some(group) => {
                 group.last = at;
                 group.count += 1;
             }
-            None => self.0.push(SkippedGroup {
+            None => self.groups.push(SkippedGroup {
+                risk,
                 subject: subject.to_string(),
                 effect,
                 first: at,
@@ -75,13 +86,13 @@ impl SkippedStatements {
         }
     }
 
-    pub(super) fn into_warnings(self) -> impl Iterator<Item = DdlWarning> {
-        self.0.into_iter().map(|SkippedGroup { subject, effect, first, last, count }| {
+    pub(super) fn into_deviations(self) -> impl Iterator<Item = Deviation> {
+        self.groups.into_iter().map(|SkippedGroup { risk, subject, effect, first, last, count }| {
             let more = match count {
                 1 => String::new(),
                 _ => format!(" (and {} more through line {})", count - 1, last.line),
             };
-            DdlWarning { at: first, message: format!("{subject} is ignored{more}: {effect}") }
+            Deviation { risk, at: first, message: format!("{subject} is ignored{more}: {effect}") }
         })
     }
 
@@ -92,7 +103,12 @@ impl SkippedStatements {
         retained.retain(|piece| {
             if is_groovy(piece) {
                 let name = piece.text.split_whitespace().nth(2).unwrap_or_default();
-                self.add(&format!("Groovy procedure {name:.128}"), REASON_UNSUPPORTED_CODE, piece.at);
+                self.add(
+                    Risk::Harmless,
+                    &format!("Groovy procedure {name:.128}"),
+                    REASON_UNSUPPORTED_CODE,
+                    piece.at,
+                );
                 return false;
             }
 
@@ -100,9 +116,14 @@ impl SkippedStatements {
                 return true;
             }
 
-            let Some(effect) = skip_reason(piece) else { return true };
-            if let Some(effect) = effect {
-                self.add(&piece.word(), effect, piece.at);
+            if is_consent(piece.text) {
+                self.has_consent = true;
+                return false;
+            }
+
+            let Some(reason) = skip_reason(piece) else { return true };
+            if let Some((risk, effect)) = reason {
+                self.add(risk, &piece.word(), effect, piece.at);
             }
 
             false

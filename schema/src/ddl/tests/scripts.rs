@@ -180,7 +180,7 @@ CREATE TABLE stalls MIGRATE TO TARGET far (spot GEOGRAPHY_POINT, rent DECIMAL(6,
   at TIMESTAMP, FOREIGN KEY (rent) REFERENCES shops (id), LIMIT PARTITION ROWS 5) USING TTL 1 ON COLUMN at;
 ALTER TABLE stalls ALTER USING TTL 2 ON COLUMN at; CREATE VIEW north AS SELECT MAX(LATITUDE(spot)) FROM stalls;
 CREATE TABLE tills EXPORT TO TOPIC sums ON insert, update_new WITH KEY (a) (a INTEGER);
-CREATE PROCEDURE a.Old AS ### x = 'it; ### LANGUAGE GROOVY;
+CREATE PROCEDURE a.Old AS ### x = 'it; ### LANGUAGE GROOVY; SET ignore_unsupported = on;
 CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id PARAMETER 1 FROM CLASS Move;",
         expect![[r#"
             line 3, column 30: CREATE FUNCTION TAX is ignored: the function cannot be called from SQL
@@ -206,6 +206,28 @@ CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id
 }
 
 #[test]
+fn silently_ineffective_clauses_need_consent() {
+    for statement in [
+        "CREATE TABLE u (a INTEGER REFERENCES t (a))",
+        "CREATE TABLE u (a INTEGER, LIMIT PARTITION ROWS 5)",
+        "CREATE TABLE u EXPORT TO TARGET far (a INTEGER)",
+        "CREATE TABLE u MIGRATE TO TARGET far (a INTEGER)",
+        "CREATE VIEW v AS SELECT at, COUNT(*) FROM t GROUP BY at USING TTL 5 ON COLUMN at",
+        "ALTER TABLE t ALTER COLUMN a INTEGER UNIQUE",
+        "CREATE TASK b FROM CLASS a.B",
+        "DR TABLE t",
+        "EXPORT TABLE t",
+        "FILE lost",
+    ] {
+        let script = format!("CREATE TABLE t (a INTEGER, at TIMESTAMP);\n{statement};");
+        let error = parse(&script).unwrap_err();
+        assert!(error.line == 2 && error.message.contains("SET ignore_unsupported"), "{error}");
+        assert_eq!(crate::ddl::errors(&Catalog::default(), &script), [error]);
+        parse(&format!("SET ignore_unsupported = on; {script}")).unwrap();
+    }
+}
+
+#[test]
 fn alternative_syntax_is_equivalent() {
     let view =
         |before, after| format!("CREATE VIEW v {before} AS SELECT b, COUNT(*) FROM t GROUP BY b {after};");
@@ -216,7 +238,10 @@ fn alternative_syntax_is_equivalent() {
          SELECT 1;";
     let mut catalog = Catalog::default();
     let with_ttl = view("MIGRATE TO TARGET far", "USING TTL 5 ON COLUMN b");
-    assert_eq!(extend(&mut catalog, &format!("{written}{with_ttl}")).unwrap().len(), 2);
+    assert_eq!(
+        extend(&mut catalog, &format!("set IGNORE_UNSUPPORTED=ON; {written}{with_ttl}")).unwrap().len(),
+        2
+    );
     assert_eq!(catalog, parse(&format!("{plain}{}", view("", ""))).unwrap());
 }
 
@@ -236,7 +261,9 @@ fn expands_file_includes() {
         Source::with_files("main", main, &mut find)
     };
 
-    let source = read("file tables; CREATE INDEX i ON u (a);\nfile lost\nexec P 1;").unwrap();
+    let source =
+        read("file tables; CREATE INDEX i ON u (a);\nfile lost\nexec P 1; SET ignore_unsupported = on;")
+            .unwrap();
     let mut catalog = Catalog::default();
     let warnings = source.extend(&mut catalog).unwrap();
     let locations: Vec<_> = warnings.iter().map(|(file, warning)| (*file, warning.at.line)).collect();
