@@ -188,8 +188,8 @@ groups:
         annotations:
           summary: "Export {{ $labels.export }} is not delivering rows."
           description: >-
-            Run `tollgate export status` to see the last error. Undelivered rows are retained up to
-            backlog_rows_max.
+            Run `tollgate export status` to see the last error. Undelivered rows accumulate in
+            memory.
           runbook: "docs/operations/runbooks.md#tollgateexportstopped"
       - alert: TollgateExportLosesRows
         expr: sum by (job, export) (increase(tollgate_export_lost_rows_total[15m])) > 0
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: "Webhook {{ $labels.webhook }} is losing messages."
           description: >-
-            Messages expired before they could be delivered. Repair or remove the webhook.
+            Messages were dropped before they could be delivered. Repair or remove the webhook.
           runbook: "docs/operations/runbooks.md#tollgatewebhookdropsmessages"
       - alert: TollgateBackupBehind
         expr: time() - max by (job) (tollgate_backup_last_success_timestamp_seconds) > 300

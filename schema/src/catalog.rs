@@ -88,6 +88,8 @@ pub struct TableDef {
     pub ttl: Option<Ttl>,
     /// Whether the table is declared `TIERED`, which moves its rows to disk even if no policy uses it.
     pub tiered: bool,
+    /// The name in a stream's `EXPORT TO TARGET` clause. Such a stream is not trimmed until it has an export.
+    pub export_target: Option<String>,
 }
 
 /// The kind of relation that a [`TableDef`] describes.
@@ -556,6 +558,7 @@ impl TableDef {
             expression_indexes: Vec::new(),
             ttl: None,
             tiered: false,
+            export_target: None,
             checks: Vec::new(),
             spelling: None,
         }

@@ -45,6 +45,7 @@ fn strip(table: &mut TableDef) {
     table.checks.clear();
     table.spelling = None;
     table.ttl = None;
+    table.export_target = None;
     if let Some(key) = &mut table.primary_key {
         key.name = "K".to_string();
     }

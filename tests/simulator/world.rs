@@ -317,8 +317,12 @@ impl World {
         let ticks = self.now_us / TICK_US;
         if ticks % 2 == 0 {
             up.engine.tick();
-            let retention =
-                Retention { stream_rows: u64::MAX, sessions_us: 3600 * 1_000_000, exports: Vec::new() };
+            let retention = Retention {
+                stream_rows: u64::MAX,
+                sessions_us: 3600 * 1_000_000,
+                exports: Vec::new(),
+                webhook_backlog_rows: u64::MAX,
+            };
             up.engine.expire(member_us, may_expire, &retention);
         }
 

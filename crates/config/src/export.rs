@@ -34,7 +34,7 @@ pub struct ExportConfig {
     /// Topic names, keyed by stream name.
     pub topics: BTreeMap<String, String>,
     /// Maximum number of unexported rows per stream and partition. Beyond it, the oldest rows are trimmed and
-    /// never exported.
+    /// never exported. 0 means no limit.
     pub backlog_rows_max: u64,
     /// Whether to force an exactly-once export to resume from the locally stored offset. This is needed if
     /// Kafka has lost the export's state, or if the data lake already has files with later offsets.
@@ -65,8 +65,7 @@ impl Default for ExportConfig {
             format: None,
             topic_prefix: String::new(),
             topics: BTreeMap::new(),
-            // The backlog is held in memory, so operators should size it for their rows and partition count.
-            backlog_rows_max: 10_000_000,
+            backlog_rows_max: 0,
             reset: false,
             properties: BTreeMap::new(),
             every_ms: 60_000,
@@ -175,11 +174,6 @@ impl ExportConfig {
             ["export.name"],
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
             "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
-        );
-        require!(
-            ["export.backlog_rows_max"],
-            self.backlog_rows_max > 0,
-            "export {name}: backlog_rows_max must be at least 1"
         );
 
         if self.is_lake() { self.check_lake() } else { self.check_kafka() }
@@ -431,7 +425,7 @@ mod tests {
         let config = Config::parse(EXPORT).unwrap();
         let export = &config.export[0];
         assert_eq!((export.mode(), export.format()), (ExportMode::AtLeastOnce, ExportFormat::Csv));
-        assert_eq!((export.backlog_rows_max, export.reset), (10_000_000, false));
+        assert_eq!((export.backlog_rows_max, export.reset), (0, false));
     }
 
     #[test]
@@ -441,7 +435,6 @@ mod tests {
         assert!(error(&EXPORT.replace("\"s\"", "")).contains("export e: streams"));
         assert!(error(&format!("{EXPORT}mode = \"twice\"")).contains("at_least_once"));
         assert!(error(&format!("{EXPORT}brokrs = \"\"")).contains("brokrs"));
-        assert!(error(&format!("{EXPORT}backlog_rows_max = 0")).contains("backlog_rows_max"));
         assert!(error(&format!("{EXPORT}{EXPORT}")).contains("duplicate export e"));
 
         for (reserved, _) in RESERVED_PROPERTIES {

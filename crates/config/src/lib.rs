@@ -173,6 +173,9 @@ pub struct Limits {
     pub disk_free_bytes: u64,
     /// Rows retained per stream and partition. 0 means no limit.
     pub stream_rows: u64,
+    /// Pending webhook messages per event type and partition, beyond which the oldest can be dropped. 0 means
+    /// no limit.
+    pub webhook_backlog_rows: u64,
     /// Limit on the total size of the stored model files.
     #[serde(deserialize_with = "units::bytes")]
     pub model_bytes: u64,
@@ -335,6 +338,7 @@ impl Default for Limits {
             memory_bytes: 0,
             disk_free_bytes: 1 << 30,
             stream_rows: 1_000_000,
+            webhook_backlog_rows: 0,
             model_bytes: 1 << 30,
             sql_timeout_ms: 600_000,
             schema_change_disk_rows: 250_000,

@@ -30,9 +30,11 @@ pub struct Retention {
     /// The lifetime of an idempotency session.
     pub sessions_us: i64,
     pub exports: Vec<ExportRetention>,
+    /// The maximum number of rows per stream and partition that are retained for a webhook.
+    pub webhook_backlog_rows: u64,
 }
 
-/// A bounded allowance for retaining unexported stream rows beyond [`Retention::stream_rows`].
+/// An allowance for retaining unexported stream rows beyond [`Retention::stream_rows`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ExportRetention {
     pub export: String,
@@ -47,6 +49,7 @@ impl Retention {
     pub fn widen(&mut self, other: &Retention) {
         self.stream_rows = self.stream_rows.max(other.stream_rows);
         self.sessions_us = self.sessions_us.max(other.sessions_us);
+        self.webhook_backlog_rows = self.webhook_backlog_rows.max(other.webhook_backlog_rows);
         for export in &other.exports {
             if !self.exports.contains(export) {
                 self.exports.push(export.clone());
@@ -59,9 +62,7 @@ impl Retention {
         let def = store.catalog().table(stream);
         let first = next.saturating_sub(self.stream_rows);
         if def.is_notification_stream() {
-            // Wait for the slowest webhook, but do not let a dead one grow the stream without bound.
-            let undelivered = exports::slowest_webhook(store, &def.name).unwrap_or(next);
-            first.min(undelivered).max(next.saturating_sub(notifications::ROWS_MAX))
+            first.max(next.saturating_sub(notifications::ROWS_MAX))
         } else if def.name == builtin::audit::STREAM {
             first.min(next.saturating_sub(builtin::audit::ROWS_RETAINED_MIN))
         } else {
@@ -69,16 +70,25 @@ impl Retention {
         }
     }
 
-    /// Removes the stream's rows before the offset `before`, except those that an export still needs.
+    /// Removes the stream's rows before the offset `before`, except those that still await delivery.
     fn trim(&self, store: &mut Store, stream: TableId, before: u64) {
-        let name = &store.catalog().table(stream).name;
+        let def = store.catalog().table(stream);
+        let name = &def.name;
+        if def.export_target.is_some() && self.exports.iter().all(|export| export.stream != *name) {
+            return;
+        }
+
         let (first, next) = store.stream_bounds(stream);
         let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
 
-        let before = unexported.fold(before, u64::min);
+        let webhook = if def.is_notification_stream() { exports::slowest_webhook(store, name) } else { None };
+        let undelivered =
+            webhook.map(|position| position.max(next.saturating_sub(self.webhook_backlog_rows)));
+
+        let before = unexported.chain(undelivered).fold(before, u64::min);
         if before > first {
             store.trim_stream(stream, before);
         }
@@ -449,7 +459,12 @@ mod tests {
     use tollgate_schema::{record::column_value, value::Value};
 
     const SECOND_US: i64 = 1_000_000;
-    const RETENTION: Retention = Retention { stream_rows: 50, sessions_us: SECOND_US, exports: Vec::new() };
+    const RETENTION: Retention = Retention {
+        stream_rows: 50,
+        sessions_us: SECOND_US,
+        exports: Vec::new(),
+        webhook_backlog_rows: u64::MAX,
+    };
 
     /// Tables that cover every expiry path: indexed and unindexed keyed, history and heap tables, and both
     /// timestamp and integer TTL columns.
@@ -530,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn built_in_streams_wait_for_webhooks_up_to_their_row_and_age_limits() {
+    fn built_in_streams_wait_for_webhooks_unless_the_backlog_is_limited() {
         let World { mut store, mut expiry, now_us } = World::new();
         let name = "TOLLGATE_FINDINGS";
         let rows = notifications::ROWS_MAX;
@@ -542,12 +557,15 @@ mod tests {
         }
 
         let later_us = now_us + notifications::RETENTION_US + 30;
-        for (position, at_us, first) in
-            [(0, now_us, 5), (9, now_us, 9), (9, later_us, 30), (rows, later_us, rows - 45)]
-        {
+        for (position, webhook_backlog_rows, at_us, first) in [
+            (0, u64::MAX, later_us, 0),
+            (0, rows, now_us, 5),
+            (9, u64::MAX, later_us, 9),
+            (rows, u64::MAX, later_us, rows - 45),
+        ] {
             let mut tx = Tx::new(&mut store, &builtin::FIRST_TABLES, at_us, 0);
             exports::commit_position(&mut tx, "webhook:app", name, position as i64).unwrap();
-            expiry.run(&mut store, at_us, &RETENTION);
+            expiry.run(&mut store, at_us, &Retention { webhook_backlog_rows, ..RETENTION });
             assert_eq!(store.stream_bounds(stream).0, first);
         }
     }
@@ -655,6 +673,25 @@ mod tests {
             let (first, next) = world.store.stream_bounds(stream);
             assert_eq!((first, next), ((id as u64 + 1).saturating_sub(50), id as u64 + 1));
         }
+    }
+
+    #[test]
+    fn stream_with_an_export_target_is_trimmed_only_once_it_has_an_export() {
+        let ddl = format!("{} CREATE STREAM s EXPORT TO TARGET far (a INTEGER);", builtin::tables::DDL);
+        let catalog = tollgate_schema::ddl::parse(&ddl).unwrap();
+        let stream = catalog.find("S").unwrap();
+        let expiry = Expiry::new(&catalog);
+        let mut store = Store::new(catalog.into());
+        for _ in 0..100 {
+            dynamic::insert(&mut store, stream, &[Value::Integer(1)], 0).unwrap();
+        }
+
+        expiry.trim_streams(&mut store, &RETENTION);
+        assert_eq!(store.stream_bounds(stream), (0, 100));
+
+        let export = ExportRetention { export: "far".into(), stream: "S".into(), backlog_rows_max: 70 };
+        expiry.trim_streams(&mut store, &Retention { exports: vec![export], ..RETENTION });
+        assert_eq!(store.stream_bounds(stream), (30, 100));
     }
 
     #[test]

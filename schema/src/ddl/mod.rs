@@ -207,6 +207,7 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
     let Ok((statements, mut warnings)) = read::script(text, false) else { return Vec::new() };
     warnings.extend(statements.iter().filter_map(|statement| match statement {
         Statement::CreateQueryView(create) => create.warning(),
+        Statement::CreateStream(create) => create.warning(),
         _ => None,
     }));
     warnings

@@ -296,6 +296,10 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
         write!(out, " PARTITION ON COLUMN {}", stream.columns[column].name)?;
     }
 
+    if let Some(target) = &stream.export_target {
+        write!(out, " EXPORT TO TARGET {target}")?;
+    }
+
     if let Some(topic) = topic.filter(|topic| is_exported(stream, topic)) {
         write!(out, " EXPORT TO TOPIC {}", topic.name)?;
         let value =

@@ -248,6 +248,7 @@ pub(super) struct CreateStream {
     pub(super) name: Name,
     pub(super) partition_column: Option<Name>,
     pub(super) topic: Option<ExportTopic>,
+    pub(super) target: Option<Name>,
     pub(super) checks: Vec<Check>,
     pub(super) columns: Vec<Column>,
 }

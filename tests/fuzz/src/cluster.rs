@@ -107,7 +107,8 @@ pub(super) const PEER_GREETING: Decoder = Decoder {
     target: |bytes| outcome_of(peers::read_first_message(bytes)),
     seeds: || {
         let port = json!({ "host": "::1", "port": 3021 });
-        let retention = json!({ "stream_rows": 1, "sessions_us": 2, "exports": [] });
+        let retention =
+            json!({ "stream_rows": 1, "sessions_us": 2, "exports": [], "webhook_backlog_rows": 1 });
         let profile = |member: u64| {
             json!({
                 "member": member, "name": "a", "version": "1", "peers": port, "volt": port, "http": port,

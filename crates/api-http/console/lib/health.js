@@ -209,7 +209,7 @@ export function exportIssues(exports) {
       lost_rows > 0 &&
         critical(
           `${subject} has lost ${plural(lost_rows, "row")}.`,
-          "The rows were trimmed before they were exported. Raise limits.stream_rows.",
+          "The rows were trimmed before they were exported. Raise backlog_rows_max.",
         ),
       dead_letters > 0 &&
         warning(

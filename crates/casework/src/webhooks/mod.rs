@@ -216,7 +216,7 @@ fn save(tx: &mut MultiTx<'_>, call: WebhookSave) -> Result<Option<WebhookStatus>
 
 fn delete(tx: &mut MultiTx<'_>, WebhookDelete { name }: WebhookDelete) -> Result<Option<bool>, Abort> {
     let Some(mut webhook) = Webhook::load(tx, &name)? else { return Ok(None) };
-    let dropped = queue::purge(tx, &name, i64::MAX)?;
+    let dropped = queue::purge(tx, &name)?;
     if dropped >= queue::STEP_ROWS as u64 {
         webhook.dropped += dropped;
         webhook.disabled_reason = Some("it is being deleted".to_string());

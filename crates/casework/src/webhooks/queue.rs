@@ -16,10 +16,7 @@ use tollgate_procedures::{
     system_call::{message, system_call},
     transaction::MultiTx,
 };
-use tollgate_rules::{
-    model::clip,
-    runtime::{notifications::RETENTION_US, system_tables::IndexKey},
-};
+use tollgate_rules::{model::clip, runtime::system_tables::IndexKey};
 use tollgate_storage::Store;
 use utoipa::ToSchema;
 
@@ -28,8 +25,8 @@ const FIRST_DELAY_US: i64 = 2_000_000;
 pub const DELAY_MAX_US: i64 = 3_600_000_000;
 /// The time after its first attempt at which the automatic retries of a message end.
 pub(super) const RETRY_PERIOD_US: i64 = 72 * DELAY_MAX_US;
-/// The maximum number of a webhook's messages in each state. While this many are retrying, new messages wait
-/// in their streams. Beyond this many failed ones, the oldest are dropped.
+/// The number of retrying messages at which new ones wait in their streams. It also limits the growth of the
+/// failed messages, which are never dropped, to this many per [`RETRY_PERIOD_US`].
 pub(super) const QUEUE_MAX: usize = if cfg!(test) { 20 } else { 5_000 };
 /// The maximum number of queued messages in one state that a transaction reschedules or deletes.
 pub(super) const STEP_ROWS: usize = if cfg!(test) { 8 } else { 256 };
@@ -95,8 +92,6 @@ message! {
         next_retry_us: Option<i64>,
         /// Whether new stream rows can be sent now.
         has_capacity: bool,
-        /// Whether the queue has expired messages, which [`WebhookRecord`] removes.
-        has_expired: bool,
     }
 }
 
@@ -205,11 +200,9 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
         messages.push(Outgoing { id, body, source: Some(Source { event, partition, offset }) });
     }
 
-    let mut oldest = DeliveryState::ALL.iter().filter_map(|state| rows(stores[0], &call.name, *state).next());
     Ok(Some(Batch {
         next_retry_us: if limit > 0 { retrying().next().map(|row| row.due()) } else { None },
         has_capacity: capacity > 0,
-        has_expired: oldest.any(|row| row.due() < now_us - RETENTION_US),
         webhook,
         messages,
     }))
@@ -259,7 +252,6 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
         webhook.last_error = Some(clip(&error.message).into());
     }
 
-    webhook.dropped += purge(tx, &webhook.name, now_us - RETENTION_US)?;
     webhook.store(tx)?;
     Ok(webhook.dropped - dropped_before)
 }
@@ -296,16 +288,11 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
     Ok(())
 }
 
-/// Deletes messages that were due before `before_us`, and failed ones beyond the limit. Returns their number.
-pub(super) fn purge(tx: &mut MultiTx<'_>, name: &str, before_us: i64) -> Result<u64, Abort> {
+/// Deletes up to [`STEP_ROWS`] queued messages, and returns their number.
+pub(super) fn purge(tx: &mut MultiTx<'_>, name: &str) -> Result<u64, Abort> {
     let store = &*tx.stores()[0];
-    let mut ids = Vec::new();
-    let excess = rows(store, name, DeliveryState::Failed).count().saturating_sub(QUEUE_MAX);
-    for (state, excess) in [(DeliveryState::Retrying, 0), (DeliveryState::Failed, excess)] {
-        let oldest = rows(store, name, state).take(STEP_ROWS).enumerate();
-        let expired = oldest.take_while(|(index, row)| *index < excess || row.due() < before_us);
-        ids.extend(expired.map(|(_, row)| row.message_id().to_string()));
-    }
+    let queued = DeliveryState::ALL.into_iter().flat_map(|state| rows(store, name, state));
+    let ids = Vec::from_iter(queued.take(STEP_ROWS).map(|row| row.message_id().to_string()));
 
     for id in &ids {
         tx.partition(0).tollgate_deliveries().delete(name, id)?;

@@ -7,7 +7,8 @@ use tollgate_schema::{catalog::PackDef, timestamp::MICROS_PER_DAY, value::Value}
 use tollgate_storage::tier::{FlushOptions, MemoryDisk, SegmentCache};
 
 const EVENTS: usize = 250;
-const RETENTION: Retention = Retention { stream_rows: 1, sessions_us: 1, exports: Vec::new() };
+const RETENTION: Retention =
+    Retention { stream_rows: 1, sessions_us: 1, exports: Vec::new(), webhook_backlog_rows: 1 };
 
 fn pack(name: &str, action: &str) -> PackDef {
     let schema = format!(

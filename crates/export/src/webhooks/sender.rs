@@ -122,7 +122,7 @@ impl Sender {
             return Ok(());
         };
 
-        if !batch.messages.is_empty() || batch.has_expired {
+        if !batch.messages.is_empty() {
             let pause = self.deliver(batch).await?;
             let _ = timeout(pause, control.changed.notified()).await;
             return Ok(());
@@ -162,7 +162,11 @@ impl Sender {
             }
         };
         if dropped > 0 {
-            tracing::error!(webhook = self.name, dropped, "webhook messages expired before their delivery");
+            tracing::error!(
+                webhook = self.name,
+                dropped,
+                "webhook messages were dropped before their delivery"
+            );
         }
 
         Ok(pause)

@@ -127,6 +127,7 @@ impl DataSettings {
             (FOUR_EYES, config.four_eyes.to_string()),
             (TOKEN_KEY, token_key.unwrap_or_default()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
+            ("limits.webhook_backlog_rows", config.limits.webhook_backlog_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
             ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),

@@ -106,7 +106,8 @@ mod tests {
     /// Simulates the start of a member whose schema checksum is `schemas`. All members share `roster`.
     fn start(roster: &mut Roster, member: u64, schemas: u32, started_ms: i64) {
         let port = json!({ "host": "h", "port": 1 });
-        let retention = json!({ "stream_rows": 1, "sessions_us": 1, "exports": [] });
+        let retention =
+            json!({ "stream_rows": 1, "sessions_us": 1, "exports": [], "webhook_backlog_rows": 1 });
         let profile = json!({
             "member": member, "name": "n", "version": "1", "started_ms": started_ms, "schemas_edition": 0,
             "cluster_version": 10, "schemas_given_us": 0, "config_checksum": 0,

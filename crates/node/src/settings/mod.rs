@@ -14,18 +14,20 @@ const HOUR_US: i64 = 3_600_000_000;
 
 /// Returns the retention limits for streams, stored responses and export backlogs.
 pub fn retention(config: &Config) -> Retention {
+    let limit = |rows: u64| if rows == 0 { u64::MAX } else { rows };
     let mut exports = Vec::new();
     for export in &config.export {
         exports.extend(export.streams.iter().map(|stream| ExportRetention {
             export: export.name.clone(),
             stream: stream.to_uppercase(),
-            backlog_rows_max: export.backlog_rows_max,
+            backlog_rows_max: limit(export.backlog_rows_max),
         }));
     }
 
-    let stream_rows = if config.limits.stream_rows == 0 { u64::MAX } else { config.limits.stream_rows };
+    let stream_rows = limit(config.limits.stream_rows);
+    let webhook_backlog_rows = limit(config.limits.webhook_backlog_rows);
     let sessions_us = i64::from(config.sessions.keep_hours) * HOUR_US;
-    Retention { stream_rows, sessions_us, exports }
+    Retention { stream_rows, sessions_us, exports, webhook_backlog_rows }
 }
 
 /// Reads the tokenization key. Returns `None` if no key file is configured.

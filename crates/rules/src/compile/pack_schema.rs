@@ -11,7 +11,7 @@ use tollgate_schema::{
 /// The name of the file that declares a pack's tables.
 pub const SCHEMA_FILE: &str = "schema.sql";
 
-/// The warning for DML in a pack's schema. Packs can be redeployed and rolled back, so there is no
+/// The error for DML in a pack's schema. Packs can be redeployed and rolled back, so there is no
 /// well-defined time to run it.
 const NO_ROWS: &str = "a pack's schema cannot contain rows; insert them with `tollgate load` or SQL";
 

@@ -12,9 +12,9 @@ use tollgate_schema::{
 };
 use tollgate_storage::{dynamic, typed::Access};
 
-/// The maximum number of rows that a partition of a built-in stream retains, except for exports.
+/// The maximum number of rows that a partition of a built-in stream retains once they are delivered.
 pub const ROWS_MAX: u64 = 100_000;
-/// The maximum age of a row in a built-in stream, except for exports: 30 days.
+/// The maximum age of a delivered row in a built-in stream: 30 days.
 pub const RETENTION_US: i64 = 30 * 86_400_000_000;
 
 /// Returns the names of the built-in streams to which these policies can write.

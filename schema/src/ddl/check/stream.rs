@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        Result,
+        DdlWarning, Result,
         statement::{CreateStream, Name},
     },
     Builder, columns, find_columns, table,
@@ -12,10 +12,24 @@ use crate::{
     row::Layout,
 };
 
+impl CreateStream {
+    /// Returns a reminder that an export target must be configured, if the stream has one.
+    pub(in super::super) fn warning(&self) -> Option<DdlWarning> {
+        let target = self.target.as_ref()?;
+        let message = format!(
+            "rows for target {} accumulate in memory unless an [[export]] section of the configuration lists \
+             the stream {}",
+            target.text, self.name.text
+        );
+        Some(DdlWarning { at: target.at, message })
+    }
+}
+
 impl Builder {
     pub(super) fn create_stream(&mut self, create: &CreateStream) -> Result<()> {
         let (stream, topic) = self.stream(create)?;
         self.add_table(&create.name, stream)?;
+        self.warnings.extend(create.warning());
         if let Some(topic) = topic
             && let Some(clause) = &create.topic
         {
@@ -31,6 +45,7 @@ impl Builder {
         let layout = Layout::new(columns.iter().map(|column| column.column_type));
         let kind = TableKind::Stream { key: Vec::new(), topic: None };
         let mut stream = TableDef::new(create.name.text.clone(), kind, layout, columns);
+        stream.export_target = create.target.as_ref().map(|target| target.text.clone());
 
         super::constraints::add_checks(&mut stream, &create.checks)?;
         if let Some(column) = &create.partition_column {

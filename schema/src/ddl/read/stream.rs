@@ -16,13 +16,16 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name("a stream name")?;
     let mut partition_column = None;
     let mut topic = None;
+    let mut target = None;
     loop {
         if tokens.accept("PARTITION") {
             tokens.expect("ON")?;
             tokens.expect("COLUMN")?;
             partition_column = Some(tokens.name("a column name")?);
+        } else if tokens.accept("EXPORT TO TARGET") {
+            target = Some(tokens.name("a target name")?);
         } else if tokens.accept("EXPORT") {
-            topic = export(tokens)?.or(topic);
+            topic = Some(export_topic(tokens)?);
         } else {
             break;
         }
@@ -33,17 +36,12 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement> {
         return Err(DdlError::at(key.at, "a stream cannot have a primary key or unique constraint"));
     }
 
-    Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, checks, columns }))
+    Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, target, checks, columns }))
 }
 
-/// Parses the rest of an `EXPORT` clause. Returns `None` for a TARGET, because export targets are defined in
-/// the configuration.
-fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>> {
+/// Parses the rest of an `EXPORT TO TOPIC` clause.
+fn export_topic(tokens: &mut Tokens<'_>) -> Result<ExportTopic> {
     tokens.expect("TO")?;
-    if tokens.accept("TARGET") {
-        tokens.name("a target name")?;
-        return Ok(None);
-    }
     if !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
@@ -62,5 +60,5 @@ fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>> {
         return Err(tokens.expected("KEY or VALUE"));
     }
 
-    Ok(Some(ExportTopic { name, key, value }))
+    Ok(ExportTopic { name, key, value })
 }

@@ -309,6 +309,7 @@ mod tests {
             }],
             ttl: None,
             tiered: false,
+            export_target: None,
             checks: Vec::new(),
             spelling: None,
         };
