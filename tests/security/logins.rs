@@ -252,3 +252,19 @@ fn replayed_login_is_rejected_and_audited() {
     assert_eq!(step(&mut begin().0, &last).0, ErrorCode::SaslAuthenticationFailed);
     assert_recorded(&server, "login_refused||kafka 127.0.0.1|malformed or replayed SASL message");
 }
+
+#[test]
+fn longer_name_does_not_clear_a_lockout() {
+    let server =
+        Server::with(&Settings { dynamic_sections: "[security]\nlogin_attempts = 1\n".into(), ..secured() });
+    let name = "a".repeat(tollgate_config::limits::ACCOUNT_NAME_BYTES_MAX);
+    add_user(&server, &name, &["monitor"]);
+    let status = |name: &str, password: &str| {
+        let body = json!({ "user": name, "password": password }).to_string();
+        Exchange::send(&server, 1, "POST /api/v1/session", &[], &body).reply.status
+    };
+
+    assert_eq!(status(&name, "wrong"), 401);
+    assert_eq!(status(&format!("{name}x"), PASSWORD), 401);
+    assert_eq!(status(&name, PASSWORD), 429);
+}

@@ -24,6 +24,7 @@ use tollgate_node::{
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_rules::{masking, model};
 use tollgate_schema::mask;
+use tollgate_sys::clock;
 
 pub const SESSION_COOKIE: &str = "tollgate_session";
 
@@ -172,9 +173,10 @@ pub async fn log_in(
     password: PasswordHash,
     origin: Origin,
 ) -> Result<Caller> {
+    let began = clock::now();
     let outcome = security.log_in(user, PasswordProof::Password(password), origin);
     if outcome.is_err() {
-        LoginError::delay().await;
+        LoginError::delay(began).await;
     }
     Ok(outcome?)
 }

@@ -89,7 +89,8 @@ pub(crate) async fn log_in(
 
     match outcome {
         Ok(_) => link.replies.authentication(Authentication::Done, &[]),
-        Err(_) => LoginError::delay().await,
+        // A SCRAM exchange is the same work for every name.
+        Err(_) => LoginError::delay(clock::now()).await,
     }
 
     Ok(outcome.map_err(|error| Error::new(code::INVALID_PASSWORD, error.to_string())))

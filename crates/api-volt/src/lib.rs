@@ -43,6 +43,7 @@ use tollgate_schema::codec::{
     response::{self, Tables},
 };
 use tollgate_services::status::connections::ConnectionMetrics;
+use tollgate_sys::clock;
 use tollgate_sys::tls::Stream;
 use writer::ConnectionSink;
 
@@ -94,7 +95,11 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
     let metrics = context.clients.accepted(slot.peer, stream.socket().local_addr()?);
     let mut buffer = BytesMut::new();
     let login_max = Duration::from_millis(limits::LOGIN_MAX_MS);
-    let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &identity, is_relayed);
+    let mut began = clock::now();
+    let admit = |login: LoginRequest<'_>| {
+        began = clock::now();
+        log_in(&context.security, login, &identity, is_relayed)
+    };
     let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
     let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
 
@@ -113,7 +118,7 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
 
     if let Err(failure) = outcome {
         if failure == LoginFailure::Authentication {
-            LoginError::delay().await;
+            LoginError::delay(began).await;
         }
         let reason = if failure == LoginFailure::TimedOut { Reason::TimedOut } else { Reason::Login };
         slot.refuse(reason, &failure.to_string());

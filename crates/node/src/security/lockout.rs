@@ -4,16 +4,23 @@
 //! each address from which the user has logged in has a separate counter, so an attacker cannot lock out a
 //! client such as the payment switch by guessing passwords for its name.
 
+use super::verifier::Hash;
 use std::{
     collections::{BTreeMap, VecDeque},
     net::IpAddr,
 };
 use tollgate_config::limits;
 
+/// Minimum interval between decoy key derivations. A lockout does not limit them, because a client can vary
+/// the name.
+const DECOY_EVERY_US: u64 = 20_000;
+
 pub(super) struct LoginAttempts {
     failures_max: u32,
     lockout_us: i64,
-    by_name: BTreeMap<String, Counts>,
+    /// The key is the digest of the name, whose length the client controls.
+    by_name: BTreeMap<Vec<u8>, Counts>,
+    last_decoy_us: i64,
 }
 
 /// A login attempt.
@@ -68,7 +75,16 @@ pub(super) enum AttemptOutcome {
 
 impl LoginAttempts {
     pub(super) fn new(failures_max: u32, lockout_us: i64) -> LoginAttempts {
-        LoginAttempts { failures_max, lockout_us, by_name: BTreeMap::new() }
+        LoginAttempts { failures_max, lockout_us, by_name: BTreeMap::new(), last_decoy_us: 0 }
+    }
+
+    /// Returns whether an attempt for a name without a password may spend the CPU time of a real check.
+    pub(super) fn admit_decoy(&mut self, now_us: i64) -> bool {
+        let is_due = now_us.abs_diff(self.last_decoy_us) >= DECOY_EVERY_US;
+        if is_due {
+            self.last_decoy_us = now_us;
+        }
+        is_due
     }
 
     /// Checks the password with `is_valid`, unless the user is locked out, and updates the failure count.
@@ -78,15 +94,16 @@ impl LoginAttempts {
         is_valid: impl FnOnce() -> bool,
     ) -> AttemptOutcome {
         let Attempt { name, changed_us, address, is_known_address, now_us } = attempt;
-        if !self.by_name.contains_key(name) {
+        let key = Hash::Sha256.digest(name.as_bytes());
+        if !self.by_name.contains_key(&key) {
             // Forget only unknown users, so that a flood of names cannot clear a real user's lockout.
             if self.by_name.len() >= limits::LOGIN_NAMES_MAX {
                 self.by_name.retain(|_, counts| counts.changed_us.is_some());
             }
-            self.by_name.insert(name.to_string(), Counts::default());
+            self.by_name.insert(key.clone(), Counts::default());
         }
 
-        let counts = self.by_name.get_mut(name).expect("inserted above");
+        let counts = self.by_name.get_mut(&key).expect("inserted above");
         if counts.changed_us != changed_us {
             // Any change to the user clears the lockout.
             counts.changed_us = changed_us;
@@ -165,6 +182,13 @@ mod tests {
             [Accepted, WrongPassword, Accepted, WrongPassword, WrongPassword, LockedOut(100)]
         );
         assert_eq!(attempts.evaluate(Attempt { changed_us: Some(5), ..ann(1, 6) }, || true), Accepted);
+    }
+
+    #[test]
+    fn decoy_derivations_are_rate_limited() {
+        let mut attempts = LoginAttempts::new(1, 100);
+        let admitted = (1_000..2_000).filter(|now_ms| attempts.admit_decoy(now_ms * 1000));
+        assert_eq!(admitted.count(), 50);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
     cell::Cell,
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use subtle::ConstantTimeEq;
 use tollgate_config::limits;
@@ -52,9 +52,11 @@ pub enum LoginError {
 }
 
 impl LoginError {
-    /// Sleeps to slow down password guessing. Await it before reporting a failed login.
-    pub async fn delay() {
-        tokio::time::sleep(Duration::from_millis(limits::LOGIN_FAILURE_DELAY_MS)).await;
+    /// Sleeps to slow down password guessing. Await it before reporting a failed login. The delay counts from
+    /// `began`, the start of the check, so that the response time does not reveal how much work that was.
+    pub async fn delay(began: Instant) {
+        let end = began + Duration::from_millis(limits::LOGIN_FAILURE_DELAY_MS);
+        tokio::time::sleep_until(end.into()).await;
     }
 }
 
@@ -168,14 +170,12 @@ impl Security {
         }
 
         let user = accounts.users.get(name);
-        let is_valid = || match (user.and_then(|user| user.verifier.as_ref()), proof) {
+        let verifier = user.and_then(|user| user.verifier.as_ref());
+        let is_valid = || match (verifier, proof) {
             (None, _) => false,
             (Some(verifier), PasswordProof::Password(hash)) => self.accepts(name, verifier, &hash),
             (Some(_), PasswordProof::Scram { is_valid }) => is_valid,
         };
-        // The lockout table stores the name, whose length the client controls.
-
-        let name = &name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)];
         let attempt = Attempt {
             name,
             changed_us: user.map(|user| user.changed_us),
@@ -185,7 +185,17 @@ impl Security {
         };
 
         // The password is checked under the lock, so that parallel guesses cannot exceed the limit.
-        let outcome = self.attempts.lock().evaluate(attempt, is_valid);
+        let mut attempts = self.attempts.lock();
+        let outcome = attempts.evaluate(attempt, is_valid);
+        let lacks_derivation = verifier.is_none()
+            && outcome == AttemptOutcome::WrongPassword
+            && matches!(proof, PasswordProof::Password(_));
+        // A concurrent request could otherwise observe that the check took no time.
+        if lacks_derivation && attempts.admit_decoy(now_us) {
+            Verifier::check_decoy();
+        }
+        drop(attempts);
+
         let (reason, error) = match outcome {
             AttemptOutcome::Accepted => match self.caller(accounts.identity(name, None), origin) {
                 Some(caller) => return Ok(self.audit_login(caller, PASSWORD_LOGIN)),

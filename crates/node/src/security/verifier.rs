@@ -227,6 +227,11 @@ impl Verifier {
         }
     }
 
+    /// Does the work of [`Verifier::accepts`] for a name that has no password.
+    pub(super) fn check_decoy() {
+        std::hint::black_box(ScramKeys::decoy(Hash::Sha256, b"").matches_password(b""));
+    }
+
     /// Returns whether `candidate` is the hash of the password. Takes about a millisecond.
     pub(crate) fn accepts(&self, candidate: &PasswordHash) -> bool {
         match candidate {
