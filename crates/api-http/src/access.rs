@@ -87,7 +87,7 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 fn is_proxy(proxy: &ProxyConfig, identity: &ClientIdentity) -> bool {
-    proxy.addresses.contains(&identity.address.ip().to_canonical())
+    proxy.addresses.iter().any(|address| address.to_canonical() == identity.address.ip().to_canonical())
 }
 
 /// Returns the origin of a request. Behind a trusted proxy, this is the last `X-Forwarded-For` address,

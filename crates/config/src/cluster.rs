@@ -115,13 +115,14 @@ impl Config {
         let ports = [*listen, self.listen.volt, self.listen.http, self.listen.kafka];
         require!(
             ["cluster.host"],
-            !host.is_empty() || !ports.iter().any(|port| port.ip().is_unspecified()),
+            !host.is_empty() || !ports.iter().any(|port| port.ip().to_canonical().is_unspecified()),
             "cluster.host must be set when listening on all interfaces; use the name or address at which \
              peers and clients reach this node"
         );
         require!(
             ["cluster.listen", "listen"],
-            listen.ip().is_loopback() || !ports.iter().any(|port| port.ip().is_loopback()),
+            listen.ip().to_canonical().is_loopback()
+                || !ports.iter().any(|port| port.ip().to_canonical().is_loopback()),
             "[listen] cannot use loopback addresses unless cluster.listen does, because clients must be \
              able to reach every node"
         );

@@ -132,6 +132,10 @@ mod tests {
         for url in ["ftp://a/", "https://me:secret@a/", "http://[fd00:ec2::254]/", "http://2852039166/", ""] {
             assert!(!parse_url(url).unwrap_err().to_string().contains("secret"), "{url}");
         }
+        assert!(matches!(
+            parse_url("http://[::ffff:169.254.169.254]/"),
+            Err(WebhookUrlError::MetadataAddress)
+        ));
         assert_eq!(parse_url("https://your-app/hook?token=1").unwrap().query, "token=1");
     }
 }

@@ -16,7 +16,10 @@ pub use url::{Url, UrlError};
 
 use crate::tls::{self, TlsError};
 use bytes::Bytes;
-use reqwest::header::{self, HeaderMap};
+use reqwest::{
+    dns::{Addrs, Name, Resolve, Resolving},
+    header::{self, HeaderMap},
+};
 use rustls::ClientConfig;
 use std::{error::Error, path::Path, sync::Arc, time::Duration};
 
@@ -147,7 +150,29 @@ impl Client {
     }
 }
 
-/// A client that posts messages to one URL and reuses its connections. It must stay on one runtime.
+/// A resolver that refuses to connect `host` to a metadata service. It runs for every connection, because DNS
+/// records can change after a URL has been validated.
+struct GuardedResolver {
+    host: String,
+}
+
+impl Resolve for GuardedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        // Any other name belongs to the proxy that the operator has configured.
+        let is_guarded = name.as_str().eq_ignore_ascii_case(&self.host);
+
+        Box::pin(async move {
+            let addresses = Vec::from_iter(tokio::net::lookup_host((name.as_str(), 0)).await?);
+            if is_guarded && addresses.iter().any(|address| url::is_metadata_address(address.ip())) {
+                return Err("the host resolves to a link-local or metadata address; change the URL".into());
+            }
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// A client that posts messages to one URL and reuses its connections. It must stay on one runtime. It fails
+/// if the host name resolves to a metadata service.
 #[derive(Clone)]
 pub struct PostClient {
     client: reqwest::Client,
@@ -162,7 +187,8 @@ impl PostClient {
     pub fn new(url: &Url, timeout: Duration) -> Result<PostClient, RequestError> {
         let builder = service_builder(url, None).map_err(|error| RequestError(error.to_string()))?;
         let url = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
-        Ok(PostClient { client: builder.timeout(timeout).build()?, url })
+        let resolver = GuardedResolver { host: url.host_str().unwrap_or_default().to_string() };
+        Ok(PostClient { client: builder.dns_resolver(resolver).timeout(timeout).build()?, url })
     }
 
     /// Sends the request once. The body of the response is discarded.

@@ -169,3 +169,39 @@ fn metadata_services_bypass_the_proxy() {
     assert_eq!(hosts.map(bypasses), [true; 4]);
     assert_eq!(["169.253.0.1", "[fd00::1]"].map(bypasses), [false; 2]);
 }
+
+#[test]
+fn metadata_addresses_are_recognized_in_every_ipv6_encoding() {
+    let is_metadata = |address: &str| url::is_metadata_address(address.parse().unwrap());
+    for address in [
+        "::ffff:169.254.169.254",
+        "::169.254.169.254",
+        "::ffff:0:a9fe:a9fe",
+        "64:ff9b::a9fe:a9fe",
+        "64:ff9b:1:a9fe:a9:fe00::",
+        "2002:a9fe:a9fe::1",
+        "2001:0:808:808::5601:5601",
+        "2001:db8::5efe:a9fe:a9fe",
+        "::ffff:100.100.100.200",
+        "fe80::1",
+    ] {
+        assert!(is_metadata(address), "{address}");
+    }
+
+    for address in ["::1", "::ffff:10.0.0.1", "64:ff9b::808:808", "2002:808:808::1", "2001:db8::a9fe:a9fe"] {
+        assert!(!is_metadata(address), "{address}");
+    }
+}
+
+#[test]
+fn guarded_host_must_not_resolve_to_a_metadata_address() {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let resolves = |host: &str, name: &str| {
+        let resolver = GuardedResolver { host: host.to_string() };
+        runtime.block_on(resolver.resolve(name.parse().unwrap())).is_ok()
+    };
+
+    assert!(!resolves("169.254.169.254", "169.254.169.254"));
+    assert!(resolves("10.0.0.1", "10.0.0.1"));
+    assert!(resolves("hooks.example", "169.254.0.1"), "a proxy may have any address");
+}

@@ -1,7 +1,11 @@
 //! Validated URLs of outgoing requests.
 
 use hyper::Uri;
-use std::{fmt, net::IpAddr, str::FromStr};
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    str::FromStr,
+};
 
 /// An `http` or `https` URL without credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +66,42 @@ fn default_port(is_https: bool) -> u16 {
     if is_https { 443 } else { 80 }
 }
 
+/// Returns whether `address` is link-local or belongs to a cloud metadata service, in any IPv6 encoding.
+pub(super) fn is_metadata_address(address: IpAddr) -> bool {
+    /// The services of Alibaba Cloud, Azure and Oracle Cloud that are outside the link-local range.
+    const OTHERS: [[u8; 4]; 3] = [[100, 100, 100, 200], [168, 63, 129, 16], [192, 0, 0, 192]];
+
+    match address {
+        IpAddr::V4(address) => address.is_link_local() || OTHERS.contains(&address.octets()),
+        IpAddr::V6(address) => {
+            address.is_unicast_link_local()
+                || matches!(address.segments(), [0xfd00, 0xec2, ..] | [0xfd20, 0xce, ..])
+                || embedded_ipv4(address).into_iter().any(|inner| is_metadata_address(inner.into()))
+        }
+    }
+}
+
+/// Returns the IPv4 addresses to which a host or gateway may translate `address`.
+fn embedded_ipv4(address: Ipv6Addr) -> Vec<Ipv4Addr> {
+    let octets = address.octets();
+    let at = |positions: [usize; 4]| Ipv4Addr::from(positions.map(|position| octets[position]));
+    let last = at([12, 13, 14, 15]);
+
+    match address.segments() {
+        // IPv4-compatible, IPv4-mapped and IPv4-translated addresses.
+        [0, 0, 0, 0, 0, 0 | 0xffff, ..] | [0, 0, 0, 0, 0xffff, 0, ..] => vec![last],
+        // NAT64, with a prefix of 96, 64, 56 or 48 bits (RFC 6052 and RFC 8215).
+        [0x64, 0xff9b, ..] => vec![last, at([9, 10, 11, 12]), at([7, 9, 10, 11]), at([6, 7, 9, 10])],
+        // 6to4.
+        [0x2002, ..] => vec![at([2, 3, 4, 5]), last],
+        // The server and the client of a Teredo tunnel.
+        [0x2001, 0, ..] => vec![at([4, 5, 6, 7]), !last],
+        // ISATAP.
+        [_, _, _, _, 0 | 0x200, 0x5efe, ..] => vec![last],
+        _ => Vec::new(),
+    }
+}
+
 impl Url {
     /// Returns this URL with `path` appended and the query replaced. `path` must be percent-encoded and start
     /// with `/`.
@@ -88,7 +128,7 @@ impl Url {
     /// through a proxy, it would reach the proxy's machine instead of this one.
     pub(super) fn is_local(&self) -> bool {
         match self.host.trim_matches(['[', ']']).parse::<IpAddr>() {
-            Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+            Ok(address) => address.to_canonical().is_loopback() || address.to_canonical().is_unspecified(),
             Err(_) => self.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
         }
     }
@@ -96,9 +136,8 @@ impl Url {
     /// Returns whether the host is one at which a cloud platform serves this machine's credentials.
     pub fn is_metadata_service(&self) -> bool {
         match self.host.trim_matches(['[', ']']).parse() {
-            Ok(IpAddr::V4(address)) => address.is_link_local(),
-            Ok(IpAddr::V6(address)) => address.segments().starts_with(&[0xfd00, 0xec2]),
-            Err(_) => self.host.trim_end_matches('.') == "metadata.google.internal",
+            Ok(address) => is_metadata_address(address),
+            Err(_) => self.host.trim_end_matches('.').eq_ignore_ascii_case("metadata.google.internal"),
         }
     }
 
