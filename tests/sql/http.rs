@@ -43,6 +43,13 @@ fn json_and_csv(server: &Server) {
                \"Zürich, \"\"HB\"\"\",00FF,1970-01-01 00:00:01.000005\r\n2,,,,,,,,\r\n";
     assert_eq!(post(server, "/api/v1/sql", "application/json;q=0.5, text/csv", &all).body, csv);
 
+    let formulas =
+        json!({ "sql": "SELECT '=1+1' AS \"@a\", ' -2+3' AS b, 'x;=1' AS c, '-1.5' AS d, '' AS e" });
+    assert_eq!(
+        post(server, "/api/v1/sql", "text/csv", &formulas).body,
+        "\"'@a\",b,c,d,e\r\n\"'=1+1\",\"' -2+3\",\"x;=1\",-1.5,\"\"\r\n"
+    );
+
     let money = json!({ "sql": "SELECT ? + ? AS total", "parameters": [0.1, 0.2] });
     assert_eq!(post(server, "/api/v1/sql", "text/*", &money).body, "total\r\n0.3\r\n");
     assert_eq!(post(server, "/api/v1/sql?format=csv", "application/json", &all).body, csv);

@@ -2,7 +2,7 @@
 
 use crate::text::{put_float, put_hex, put_integer, put_timestamp};
 use serde::{Serialize, Serializer, ser::SerializeMap};
-use std::io;
+use std::{borrow::Cow, io};
 use tollgate_sql::{Datum, ResultSet, SqlType, postgres};
 
 /// The length of the ` HH:mm:ss.ffffff` suffix of a formatted timestamp.
@@ -27,7 +27,8 @@ fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes RFC 4180 CSV with a header row. NULL is an empty field, and the empty string is `""`.
+/// Writes RFC 4180 CSV with a header row. NULL is an empty field, and the empty string is `""`. Text is
+/// formatted by [`spreadsheet_field`].
 pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
     let mut out = Vec::new();
     let names: Vec<Datum> = result.columns.iter().map(|column| Datum::text(&column.name)).collect();
@@ -38,9 +39,9 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
             }
 
             match datum {
-                Datum::Text(text) => put_csv_text(text, &mut out),
+                Datum::Text(text) => put_spreadsheet_text(text, &mut out),
                 Datum::Array(_) | Datum::Jsonb(_) => {
-                    put_csv_text(&postgres::output(datum, column.sql_type, &postgres::UTC), &mut out);
+                    put_spreadsheet_text(&postgres::output(datum, column.sql_type, &postgres::UTC), &mut out);
                 }
                 _ => put_datum(datum, column.sql_type, &mut out),
             }
@@ -55,7 +56,30 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Appends a CSV field. The empty string is quoted, to distinguish it from NULL.
+/// Returns whether a spreadsheet would evaluate `text` as a formula. A negative number is not one.
+pub fn is_formula(text: &str) -> bool {
+    let is_negative = text.starts_with('-') && text.parse::<f64>().is_ok();
+    text.starts_with(['\t', '\r', '\n'])
+        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative
+}
+
+/// Formats a field of a CSV file for people. A formula gets a leading apostrophe. Semicolons and tabs are
+/// quoted too, because a spreadsheet may split the text there and evaluate the rest.
+pub fn spreadsheet_field(text: &str) -> Cow<'_, str> {
+    let guard = if is_formula(text) { "'" } else { "" };
+    if guard.is_empty() && !text.contains(['"', ',', ';', '\t', '\r', '\n']) {
+        return text.into();
+    }
+    format!("\"{guard}{}\"", text.replace('"', "\"\"")).into()
+}
+
+/// Appends a [`spreadsheet_field`]. The empty string is quoted, to distinguish it from NULL.
+pub fn put_spreadsheet_text(text: &str, out: &mut Vec<u8>) {
+    let field = if text.is_empty() { "\"\"".into() } else { spreadsheet_field(text) };
+    out.extend_from_slice(field.as_bytes());
+}
+
+/// Appends a CSV field that preserves `text` exactly. The empty string is quoted, unlike NULL.
 pub fn put_csv_text(text: &str, out: &mut Vec<u8>) {
     if text.is_empty() || text.bytes().any(|byte| matches!(byte, b'"' | b',' | b'\r' | b'\n')) {
         out.extend_from_slice(format!("\"{}\"", text.replace('"', "\"\"")).as_bytes());

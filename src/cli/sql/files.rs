@@ -1,4 +1,4 @@
-//! Writes query results as CSV or Parquet files that `tollgate load` can read.
+//! Writes query results as CSV or Parquet files that `tollgate load` can read, and prints them as CSV.
 
 use super::super::output::{OutputError, cell_text, counted, grouped, print_line, sanitized, text_type};
 use anyhow::{Context, Result};
@@ -10,12 +10,17 @@ use std::{
 use tollgate_client::ResultTable;
 use tollgate_formats::{
     columnar::{ColumnarFormat, write_result_set},
-    result_text::put_csv_text,
+    result_text::{is_formula, put_csv_text, put_spreadsheet_text},
 };
 use tollgate_schema::{codec::code, value::Value};
 use tollgate_sql::{Column, Datum, ResultSet, postgres};
 
-fn csv(table: &ResultTable) -> Vec<u8> {
+fn has_formulas(table: &ResultTable) -> bool {
+    table.columns.iter().any(|(name, _)| is_formula(name))
+        || table.rows.iter().flatten().any(|value| matches!(value, Value::Varchar(text) if is_formula(text)))
+}
+
+fn csv(table: &ResultTable, put_text: fn(&str, &mut Vec<u8>)) -> Vec<u8> {
     let names: Vec<Value> = table.columns.iter().map(|(name, _)| Value::Varchar(name.clone())).collect();
     let mut out = Vec::new();
     for row in std::iter::once(&names).chain(&table.rows) {
@@ -28,7 +33,7 @@ fn csv(table: &ResultTable) -> Vec<u8> {
                 // Readers skip empty lines.
                 Value::Null if row.len() == 1 => out.extend_from_slice(b"\\N"),
                 Value::Null => {}
-                Value::Varchar(text) => put_csv_text(text, &mut out),
+                Value::Varchar(text) => put_text(text, &mut out),
                 _ => put_csv_text(&cell_text(value, *type_code), &mut out),
             }
         }
@@ -59,9 +64,16 @@ fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
     Ok(())
 }
 
-/// Prints a result as CSV. Control characters are escaped only if standard output is a terminal.
+/// Prints a result as CSV for a spreadsheet. Control characters are escaped only if standard output is a
+/// terminal.
 pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
-    let bytes = csv(table);
+    if has_formulas(table) {
+        eprintln!(
+            "warning: text that looks like a formula has a leading apostrophe; use --output for exact values"
+        );
+    }
+
+    let bytes = csv(table, put_spreadsheet_text);
     if io::stdout().is_terminal() {
         return print_line(String::from_utf8_lossy(&bytes).trim_end_matches('\n'));
     }
@@ -74,7 +86,12 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
         if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
             parquet(table, &mut file)?;
         } else {
-            file.write_all(&csv(table))?;
+            file.write_all(&csv(table, put_csv_text))?;
+            if has_formulas(table) {
+                eprintln!(
+                    "warning: a spreadsheet would evaluate text in this file as a formula; use --csv to escape it"
+                );
+            }
         }
         Ok(file.flush()?)
     };
@@ -84,4 +101,20 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
     let rows = counted(grouped(table.rows.len() as u64), "row");
     eprintln!("{rows} written to {}", sanitized(&path.display().to_string()));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formulas_are_escaped_only_for_spreadsheets() {
+        let columns = vec![("note".to_string(), code::from_type(tollgate_schema::types::Type::BigInt))];
+        let rows = ["=1+1", "-5"].map(|text| vec![Value::from(text)]).to_vec();
+        let table = ResultTable { columns, rows };
+
+        assert!(has_formulas(&table));
+        assert_eq!(csv(&table, put_spreadsheet_text), b"note\n\"'=1+1\"\n-5\n");
+        assert_eq!(csv(&table, put_csv_text), b"note\n=1+1\n-5\n");
+    }
 }

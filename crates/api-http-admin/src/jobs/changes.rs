@@ -228,5 +228,5 @@ fn csv_line(change: &ChangedDecision) -> String {
 }
 
 fn csv_text(text: &str) -> String {
-    tollgate_api_http::search::export::field(&text.into())
+    tollgate_formats::result_text::spreadsheet_field(text).into_owned()
 }

@@ -26,8 +26,8 @@ function* linesOf(text) {
 /** Formats a cell. Strings that look like formulas get a leading `'` to prevent CSV injection. */
 export function csvCell(value) {
   if (typeof value !== "string") return String(value ?? "");
-  const text = value.replace(/^[=+\-@\t\r]/, "'$&");
-  return text === "" || /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+  const text = value.replace(/^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/, "'$&");
+  return text === "" || /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 /** Formats rows as CSV. `format(value, columnIndex)` returns the escaped text of a cell. */

@@ -20,6 +20,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 use tollgate_casework::responses::DecisionSummary;
+use tollgate_formats::result_text::spreadsheet_field;
 use tollgate_node::security::Caller;
 use tollgate_sys::offload;
 
@@ -132,23 +133,11 @@ impl Export {
     }
 }
 
-/// Formats a field according to RFC 4180. Text that a spreadsheet would evaluate gets a leading apostrophe.
-pub fn field(value: &Value) -> String {
-    let text = match value {
-        Value::Null => return String::new(),
-        Value::String(text) => text,
-        other => return other.to_string(),
-    };
-
-    let is_negative =
-        text.strip_prefix('-').is_some_and(|rest| rest.bytes().all(|byte| b"0123456789.".contains(&byte)));
-    let is_formula = text.starts_with(['\t', '\r', '\n'])
-        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative;
-
-    if is_formula || text.contains(['"', ',', ';', '\t', '\r', '\n']) {
-        format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
-    } else {
-        text.clone()
+fn field(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => spreadsheet_field(text).into_owned(),
+        other => other.to_string(),
     }
 }
 
