@@ -83,6 +83,18 @@ fn api_key_cannot_create_credentials() {
     let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
     assert!(ad_hoc::response(&mut volt, ddl).status_text.contains("instead of an API key"));
     assert!(ad_hoc::response(&mut volt, "CREATE TABLE notes (id INTEGER)").is_success());
+
+    let task = |name| format!("CREATE TASK {name} ON SCHEDULE EVERY 1 DAYS PROCEDURE tidy AS USER admin");
+    run_sql(&server, &format!("CREATE PROCEDURE tidy AS DELETE FROM notes; {}", task("old")));
+    assert!(ad_hoc::response(&mut volt, "ALTER TASK old DISABLE").is_success());
+    for ddl in [
+        task("new").as_str(),
+        "ALTER TASK old ENABLE",
+        "DROP PROCEDURE tidy; CREATE PROCEDURE tidy AS DELETE FROM cards",
+    ] {
+        let rejection = ad_hoc::response(&mut volt, ddl).status_text;
+        assert!(rejection.contains("instead of an API key"), "{ddl}: {rejection}");
+    }
 }
 
 /// Returns the body of a deployment whose schema ends with `ddl`.

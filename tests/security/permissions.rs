@@ -246,6 +246,7 @@ fn permissions_are_enforced_identically_on_every_port() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
     let dynamic_sections = "[[kafka.topics]]\nname = 'plain'\n".to_string();
     let server = Server::with(&Settings { packs, dynamic_sections, ..secured() });
+    administer(&server, "POST", "/api/v1/roles/vip", &json!({ "grants": [] }));
     run_sql(
         &server,
         "CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip;

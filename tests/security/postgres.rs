@@ -6,7 +6,7 @@ use super::*;
 fn permissions_filter_rows_and_catalog() {
     let server = Server::with(&secured());
     let schema = "CREATE TABLE people (email VARCHAR(40) PERSONAL);
-        CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip";
+        CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW auditor";
     run_sql(&server, schema);
     run_sql(&server, "INSERT INTO people VALUES ('ann@mail.example')");
     add_user_with(&server, "clerk", &["SQLREAD"]);
@@ -52,7 +52,7 @@ fn writes_do_not_reveal_protected_data() {
     let server = Server::with(&secured());
     let schema = "CREATE TABLE people (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40) PERSONAL);
         CREATE TABLE copies (text VARCHAR(40));
-        CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip";
+        CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW auditor";
     run_sql(&server, schema);
     add_user_with(&server, "clerk", &["SQLREAD"]);
     add_user_with(&server, "loader", &["SQLREAD", "SQL"]);

@@ -1,6 +1,6 @@
 //! Roles that the schema declares.
 
-use super::{add_user, run_sql, secured, volt};
+use super::{add_user, add_user_with, administer, run_sql, secured, volt};
 use crate::support::{Server, ad_hoc, wait};
 use serde_json::json;
 use tollgate_schema::value::Value;
@@ -50,4 +50,35 @@ fn schema_role_grants_permissions_until_dropped() {
     run_sql(&server, "DROP ROLE reader");
     wait::until_true(|| !ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success())
         .expect("the open connection loses the permission");
+}
+
+#[test]
+fn schema_names_only_existing_roles_and_users() {
+    let server = Server::with(&secured());
+    let task = "CREATE TASK nightly ON SCHEDULE EVERY 1 DAYS PROCEDURE peek AS USER";
+    add_user_with(&server, "rita", &["SQLREAD"]);
+    add_user(&server, "tom", &["application"]);
+    run_sql(
+        &server,
+        &format!(
+            "CREATE STREAM news (n INTEGER); CREATE TABLE notes (n INTEGER); CREATE ROLE clerk;
+             CREATE PROCEDURE peek ALLOW Rita, clerk, monitor AS SELECT n FROM notes; {task} tom"
+        ),
+    );
+
+    for (ddl, usage) in [
+        ("CREATE TOPIC USING STREAM news ALLOW clerck", "allows role clerck"),
+        ("CREATE PROCEDURE other ALLOW tom AS SELECT n FROM notes", "allows role tom"),
+        ("DROP ROLE clerk", "allows role clerk"),
+        (&format!("DROP TASK nightly; {task} eve"), "runs as user eve"),
+    ] {
+        let rejection = ad_hoc::response(&mut server.connect(), ddl).status_text;
+        assert!(rejection.contains(usage), "{ddl}: {rejection}");
+    }
+
+    administer(&server, "DELETE", "/api/v1/users/rita", &json!({}));
+    for (path, usage) in [("roles/rita", "allows role rita"), ("users/tom", "runs as user tom")] {
+        let reply = server.request(&server.credentials, "DELETE", &format!("/api/v1/{path}"), "").unwrap();
+        assert!(reply.status == 409 && reply.body.contains(usage), "{}", reply.body);
+    }
 }

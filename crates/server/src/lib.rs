@@ -171,6 +171,8 @@ impl Node {
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
         let observer: Weak<ExportedStreams> = Arc::downgrade(&exported);
         core.schema_changes.add_dependent(observer);
+        let security = Arc::downgrade(&services.security);
+        core.schema_changes.add_dependent(security);
 
         let listeners = listeners.recovered();
         if core.cluster.is_none() {

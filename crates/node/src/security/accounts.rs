@@ -6,11 +6,18 @@ use super::{
     verifier::Verifier,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 use tollgate_config::limits;
 use tollgate_procedures::builtin::accounts::AccountEntry;
 use tollgate_registry::privileges::{Grant, Permission, Privileges};
-use tollgate_schema::{catalog::RoleDef, suggest::did_you_mean};
+use tollgate_schema::{
+    catalog::{Catalog, RoleDef},
+    suggest::did_you_mean,
+};
 
 /// The built-in roles, described in `docs/operations/security.md`.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
@@ -338,9 +345,38 @@ impl Accounts {
         Some(self.privileges_of_roles(roles))
     }
 
-    fn privileges_of_roles(&self, roles: Vec<String>) -> Privileges {
+    fn privileges_of_roles(&self, mut roles: Vec<String>) -> Privileges {
+        // A role that was dropped or never created must not match an `ALLOW` clause.
+        roles.retain(|role| self.grants_of(role).is_some());
         let grants: Vec<Grant> = roles.iter().filter_map(|role| self.grants_of(role)).flatten().collect();
         Privileges::new(roles, grants)
+    }
+
+    /// Describes each use in `catalog` of a role or user that does not exist, as in "topic NEWS allows role
+    /// vip". Users are not checked while there are none, because tasks then run without authorization.
+    pub(super) fn dangling_references(&self, catalog: &Catalog) -> BTreeSet<String> {
+        let built_in = BUILT_IN_ROLES.iter().map(|(name, _)| *name);
+        let declared = catalog.roles.iter().map(|role| role.name.as_str());
+        let known = built_in.chain(self.roles.keys().map(String::as_str)).chain(declared);
+        let known = BTreeSet::from_iter(known.map(str::to_ascii_lowercase));
+
+        let topics = catalog.topics.iter().map(|topic| ("topic", &topic.name, &topic.allow));
+        let procedures =
+            catalog.procedures.iter().map(|procedure| ("procedure", &procedure.name, &procedure.allow));
+        let mut found = BTreeSet::new();
+        for (kind, name, roles) in topics.chain(procedures) {
+            let roles = roles.iter().map(|role| role.to_ascii_lowercase());
+            let unknown = roles.filter(|role| !known.contains(role));
+            found.extend(unknown.map(|role| format!("{kind} {name} allows role {role}")));
+        }
+
+        for task in catalog.tasks.iter().filter(|_| !self.users.is_empty()) {
+            if let Some(user) = task.user.as_ref().filter(|user| !self.users.contains_key(*user)) {
+                found.insert(format!("task {} runs as user {user}", task.name));
+            }
+        }
+
+        found
     }
 
     /// Returns whether an administrator can log in. Schema roles are ignored, because `DROP ROLE` bypasses

@@ -31,6 +31,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::ParamReader,
     mask::Mask,
+    task::TaskDef,
 };
 
 /// An authorization error that states the reason and the required permission.
@@ -296,10 +297,31 @@ impl Caller {
         if self.is_api_key() { Err(self.deny(action, "a user login instead of an API key")) } else { Ok(()) }
     }
 
-    /// Fails if an API key changes the roles that the schema declares, which could give a user privileges
-    /// that outlive the key.
-    pub fn check_role_changes(&self, before: &Catalog, after: &Catalog) -> Result<(), PermissionDenied> {
-        if before.roles == after.roles { Ok(()) } else { self.require_user("create, change or drop roles") }
+    /// Fails if an API key changes the roles that the schema declares, or determines what a task does as a
+    /// user. Either would outlive the key. A key may disable or drop such a task.
+    pub fn check_schema_change(&self, before: &Catalog, after: &Catalog) -> Result<(), PermissionDenied> {
+        if before.roles != after.roles {
+            self.require_user("create, change or drop roles")?;
+        }
+
+        for task in &after.tasks {
+            let Some(user) = &task.user else { continue };
+            let is_same_task = before
+                .tasks
+                .iter()
+                .any(|old| *task == TaskDef { is_enabled: old.is_enabled && task.is_enabled, ..old.clone() });
+            let [old_code, new_code] = [before, after].map(|catalog| {
+                let mut declared = catalog.procedures.iter();
+                let found = declared.find(|found| found.name.eq_ignore_ascii_case(&task.procedure));
+                found.map(|found| (&found.sql, &found.plpgsql))
+            });
+
+            if !is_same_task || old_code != new_code {
+                self.require_user(&format!("make task {} run as user {user}", task.name))?;
+            }
+        }
+
+        Ok(())
     }
 
     /// Returns whether the caller counts as a second person for a proposal by `proposer`. One person can hold

@@ -35,6 +35,7 @@ use crate::{
     calls::{
         CallError,
         router::{AdmissionError, CallRouter},
+        schema_change::SchemaDependent,
         system::SystemCalls,
     },
     peers::cluster::Cluster,
@@ -46,7 +47,7 @@ use crate::{
     settings::replicated::{ReplicatedConfig, UserRoles},
 };
 use accounts::{Accounts, AccountsError, Change, Identity, User};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api_key::ApiKey;
 use audit::{Audit, Kind};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -87,6 +88,10 @@ const EXPIRY_CHECK_EVERY_US: u64 = 1_000_000;
 const CHANGE_TRIES: usize = 5;
 /// The name of the account entry that stores the replicated configuration.
 const CONFIG_ENTRY: &str = "cluster/configuration";
+
+/// The remedy for a reference to an unknown role or user.
+const CREATE_FIRST: &str =
+    "correct the name, or create it with CREATE ROLE, `tollgate role set` or `tollgate user add`";
 
 /// A random verifier for a configured user whose password is missing from this node's file. Without a
 /// verifier, single sign-on could log in as that user.
@@ -160,6 +165,20 @@ pub async fn new_verifier(password: String) -> Result<Box<Verifier>, ChangeError
     accounts::check_password(&password)?;
     let task = tokio::task::spawn_blocking(move || Box::new(Verifier::new(&password, &clock::secret())));
     Ok(task.await.map_err(|_| CallError::from(AdmissionError::Stopping))?)
+}
+
+/// Rejects a schema change that names an unknown role or user, or drops a role that is in use.
+impl SchemaDependent for Security {
+    fn check(&self, registry: &Registry) -> Result<()> {
+        let accounts = self.accounts();
+        let existing = accounts.dangling_references(self.router.registry().catalog());
+        match accounts.dangling_references(registry.catalog()).difference(&existing).next() {
+            Some(usage) => bail!("{usage}, which would not exist after this change; {CREATE_FIRST}"),
+            None => Ok(()),
+        }
+    }
+
+    fn on_schema_change(&self, _: &Registry) {}
 }
 
 impl Security {
@@ -464,9 +483,14 @@ impl Security {
         }
     }
 
-    /// Records the changes that this node's schema and pack files have made to an existing catalog.
+    /// Records the changes that this node's schema and pack files have made to an existing catalog, and warns
+    /// about unknown roles and users. Files may name those, because creating them requires a running server.
     pub fn record_file_changes(&self, before: &Catalog) {
         let after = self.router.registry().catalog().clone();
+        for usage in self.accounts().dangling_references(&after) {
+            tracing::warn!("{usage}, which does not exist; {CREATE_FIRST}");
+        }
+
         if !self.is_auth_disabled() && !before.tables.is_empty() && *before != *after {
             for change in subject::catalog_changes(before, &after) {
                 self.audit.record(self.audit.event(Kind::Change, "", None, format!("from files: {change}")));
@@ -489,9 +513,12 @@ impl Security {
         for _ in 0..CHANGE_TRIES {
             self.read_changes().await;
             let before = self.accounts();
-            let (put, remove) = before
-                .apply(change.clone(), self.is_auth_disabled(), clock::wall_us())?
-                .changes_since(&before);
+            let after = before.apply(change.clone(), self.is_auth_disabled(), clock::wall_us())?;
+            if matches!(change, Change::RemoveRole(_) | Change::RemoveUser(_)) {
+                self.check_unused(&before, &after)?;
+            }
+
+            let (put, remove) = after.changes_since(&before);
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
             // The call changes nothing if the stored accounts have another version.
             if SystemCalls::essential(&self.router).run_with(Some(0), call).await? {
@@ -502,6 +529,16 @@ impl Security {
         }
 
         Err(CallError::from(AdmissionError::Busy).into())
+    }
+
+    /// Fails if the schema uses a removed role or user, whose successor would inherit that use.
+    fn check_unused(&self, before: &Accounts, after: &Accounts) -> Result<(), AccountsError> {
+        let registry = self.router.registry();
+        let existing = before.dangling_references(registry.catalog());
+        match after.dangling_references(registry.catalog()).difference(&existing).next() {
+            Some(usage) => Err(AccountsError::Conflict(format!("{usage}; change or drop it first"))),
+            None => Ok(()),
+        }
     }
 
     /// Keeps the accounts up to date and writes the audit log, until the task is aborted.

@@ -307,6 +307,9 @@ impl DeployRequest {
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
             let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).chain(overwritten).collect();
             self.check_schema(&change, &pack.name)?;
+            if let Some(caller) = &self.caller {
+                caller.check_schema_change(registry.catalog(), change.after())?;
+            }
 
             // The other guards are resolved again at the activation, which starts their period.
             let request = self.deferrable(guards::with_guards(pack.clone(), &guards), &change, false);

@@ -563,7 +563,7 @@ async fn change_schema(
                 .map(|topic| format!("delete the records of topic {topic}"));
             subject::catalog_changes(before, after).into_iter().chain(emptied).collect()
         });
-        caller.check_role_changes(before, after)?;
+        caller.check_schema_change(before, after)?;
 
         Ok(caller.check_revoked()?)
     };
