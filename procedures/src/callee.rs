@@ -2,7 +2,7 @@
 
 use crate::{Abort, MultiTx, parameter::Parameter};
 use std::sync::Arc;
-use tollgate_schema::{types::Type, value::Value};
+use tollgate_schema::{catalog::Catalog, mask::PersonalReads, types::Type, value::Value};
 use tollgate_sql::SqlError;
 
 /// Resolves a name to a callee.
@@ -15,6 +15,9 @@ pub trait Callee: Send + Sync {
 
     /// Returns the lowercase names and the types of the result columns.
     fn columns(&self) -> &[(String, Type)];
+
+    /// Returns the personal data that the result can contain.
+    fn personal_reads(&self, catalog: &Catalog) -> PersonalReads;
 
     /// Runs with one argument for each parameter. It may restart the transaction with more partitions.
     ///

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind},
     codec::{RawParam, params::ParamReader, table::TableHeader},
+    mask::PersonalReads,
     record::default_value,
     value::Value,
 };
@@ -101,7 +102,16 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
         .enumerate()
         .map(|(position, &column)| parameter(def, column, position, action))
         .collect();
-    let procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
+    let mut procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
+
+    procedure.personal_reads.insert(PersonalReads::default()).add_columns(catalog, table, |column| {
+        match action {
+            Action::Select => true,
+            Action::Update | Action::Delete => key.contains(&column),
+            Action::Insert | Action::Upsert => false,
+        }
+    });
+
     if action != Action::Select {
         return procedure.returning([("modified_tuples", tollgate_schema::types::Type::BigInt)]);
     }

@@ -16,6 +16,7 @@ use crate::{
 };
 use tollgate_schema::{
     codec::params::{ParamError, ParamReader},
+    mask::PersonalReads,
     ring::Ring,
     types::Type,
 };
@@ -73,6 +74,9 @@ pub struct Procedure {
     pub reads_tables: Vec<String>,
     /// Whether to also prefetch the string data of those rows.
     pub reads_strings: bool,
+    /// The personal columns that the code uses, or `None` if it has no plan that lists them. The audit log
+    /// then assumes that a compiled procedure reads all tables of its schema.
+    pub personal_reads: Option<PersonalReads>,
     /// The rule names. Rule `n` corresponds to bit `n` of [`Decision::hits`](crate::transaction::Decision).
     pub rules: Vec<String>,
     /// See [`Procedure::with_footprint`].
@@ -97,6 +101,7 @@ impl Procedure {
             is_bounded: false,
             reads_tables: Vec::new(),
             reads_strings: false,
+            personal_reads: None,
             rules: Vec::new(),
             footprint: None,
             code,

@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use tollgate_schema::{
     catalog::{Catalog, ProcedureDecl},
     codec::{ParamReader, RawParam, TableHeader, TableWriter},
+    mask::PersonalReads,
     ring::Ring,
     types::Type,
 };
@@ -145,7 +146,9 @@ fn compile_sql(
     let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
     let mut writes = false;
     let mut is_replicated = true;
+    let mut personal_reads = PersonalReads::default();
     for statement in &plans.statements {
+        personal_reads.merge(statement.personal_reads(catalog));
         match statement {
             Statement::Query(query) => {
                 is_replicated &= query.tables().into_iter().all(|table| catalog.is_replicated(table))
@@ -190,6 +193,7 @@ fn compile_sql(
         tables.iter().map(|table| table.iter().map(|(_, column_type)| *column_type).collect()).collect();
     procedure.result_columns = tables.pop().unwrap_or_default();
     procedure.read_only = !writes;
+    procedure.personal_reads = Some(personal_reads);
     Ok(procedure)
 }
 

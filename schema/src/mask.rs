@@ -7,6 +7,10 @@ use crate::{
     types::Type,
     value::Value,
 };
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The replacement for a masked string of any length.
 pub const STARS: &str = "****";
@@ -98,6 +102,61 @@ impl Mask {
         let mut tail = Vec::new();
         encode_row(&self.table, &values, 0, &mut fixed, &mut tail).expect("a substitute fits its column");
         RowRef { fixed: &fixed, tail: &tail }.to_buf()
+    }
+}
+
+/// The personal data that a statement or procedure reads without a mask. It is displayed as in the audit log:
+/// `CUSTOMERS (EMAIL, PHONE), ORDERS (ADDRESS)`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PersonalReads {
+    /// The column names by source.
+    sources: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl PersonalReads {
+    /// Adds the personal columns of `table` whose index satisfies `is_read`.
+    pub fn add_columns(&mut self, catalog: &Catalog, table: TableId, is_read: impl Fn(usize) -> bool) {
+        let Some(Mask { table }) = Mask::for_table(catalog, table) else { return };
+        for (index, column) in table.columns.into_iter().enumerate() {
+            if column.personal && is_read(index) {
+                self.sources.entry(table.name.clone()).or_default().insert(column.name);
+            }
+        }
+    }
+
+    /// Returns all personal columns of `table`.
+    pub fn of_table(catalog: &Catalog, table: TableId) -> PersonalReads {
+        let mut reads = PersonalReads::default();
+        reads.add_columns(catalog, table, |_| true);
+        reads
+    }
+
+    /// Adds a source whose values derive from personal columns, such as a system view.
+    pub fn add_source(&mut self, name: &str) {
+        self.sources.entry(name.to_string()).or_default();
+    }
+
+    pub fn merge(&mut self, other: PersonalReads) {
+        for (source, columns) in other.sources {
+            self.sources.entry(source).or_default().extend(columns);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.sources.is_empty()
+    }
+}
+
+impl fmt::Display for PersonalReads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, (source, columns)) in self.sources.iter().enumerate() {
+            write!(f, "{}{source}", if position == 0 { "" } else { ", " })?;
+            if !columns.is_empty() {
+                write!(f, " ({})", Vec::from_iter(columns.iter().map(String::as_str)).join(", "))?;
+            }
+        }
+
+        Ok(())
     }
 }
 

@@ -165,3 +165,48 @@ fn audit_log_topic_requires_audit_permission() {
 
     assert_recorded(&server, "personal_read|ann|kafka 127.0.0.1|TOLLGATE_AUDIT");
 }
+
+#[test]
+fn calls_are_audited_by_the_personal_columns_that_they_use() {
+    let server = Server::with(&secured());
+    run_sql(
+        &server,
+        "CREATE TABLE people (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40) PERSONAL);
+         CREATE TABLE copies (text VARCHAR(40));
+         CREATE PROCEDURE ids AS SELECT id FROM people;
+         CREATE PROCEDURE leak AS INSERT INTO copies SELECT email FROM people WHERE id = ?;
+         CREATE PROCEDURE contacts() LANGUAGE plpgsql AS $$
+             BEGIN RETURN QUERY SELECT email FROM people; END $$;
+         CREATE PROCEDURE probe() LANGUAGE plpgsql AS $$
+             BEGIN IF EXISTS (SELECT 1 FROM people WHERE email = 'a') THEN RAISE NOTICE 'yes'; END IF; END $$;
+         CREATE TOPIC leaks EXECUTE PROCEDURE leak;
+         CREATE TASK often ON SCHEDULE DELAY 50 MILLISECONDS PROCEDURE leak WITH (1);
+         ALTER TABLE cards ALTER COLUMN name SET PERSONAL",
+    );
+    add_user(&server, "app", &["application"]);
+
+    let mut connection = volt(&server, "app");
+    for name in ["ids", "contacts", "contacts", "contacts"] {
+        assert!(connection.call(name, &[]).unwrap().is_success());
+    }
+    connection.call("ValidateEntry", &[]).unwrap();
+    postgres(&server, "app").query("CALL probe()");
+    server.request(&user("app"), "POST", "/api/v1/procedures/leak", "[1]").unwrap();
+    let batch = kafka_client::batch(&["1".to_string()], Compression::None, None);
+    assert_eq!(kafka(&server, "app").produce("leaks", 0, batch.into()).error, ErrorCode::None);
+
+    for expected in [
+        "app|volt 127.0.0.1|PEOPLE (EMAIL) in contacts",
+        "app|volt 127.0.0.1|CARDS (NAME) in ValidateEntry",
+        "app|postgres 127.0.0.1|PEOPLE (EMAIL) in probe",
+        "app|http 127.0.0.1|PEOPLE (EMAIL) in leak",
+        "app|kafka 127.0.0.1|PEOPLE (EMAIL) in leak through topic leaks",
+        "||PEOPLE (EMAIL) in leak through task OFTEN",
+    ] {
+        assert_recorded(&server, &format!("personal_read|{expected}"));
+    }
+
+    let log = audit_log(&server);
+    let rows = |suffix| log.iter().filter(|row| row.ends_with(suffix)).count();
+    assert_eq!([" in ids", " in contacts"].map(rows), [0, 1]);
+}

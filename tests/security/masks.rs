@@ -254,7 +254,7 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
 
     let by_key = format!("packs/shop/ledgers/spam/{EMAIL}");
     assert!(get("clerk", &by_key).contains("PERSONAL") && get("officer", &by_key).contains("balance"));
-    assert_recorded(&server, "personal_read|officer|http 127.0.0.1|a holder of shop.spam");
+    assert_recorded(&server, "personal_read|officer|http 127.0.0.1|GET /api/v1/packs/shop/ledgers/spam/****");
     assert!(
         get("clerk", "decisions").contains("It is a throwaway address"),
         "the decision list also shows the unmasked reason"
@@ -323,7 +323,7 @@ fn suppressing_personal_key_needs_permission_and_reports_are_audited() {
     assert_eq!(["clerk", "officer"].map(suppress), [403, 200]);
 
     administer(&server, "POST", "/api/v1/packs/shop/report", &json!({}));
-    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|a report of shop");
+    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|POST /api/v1/packs/shop/report");
 }
 
 #[test]

@@ -341,6 +341,6 @@ fn personal_keys_and_amounts_are_hidden() {
         assert_eq!(server.request(&user(name), "POST", "/api/v1/entities/block", &body).unwrap().status, 403);
     }
 
-    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|linked entities");
+    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|GET /api/v1/entities/");
     assert_recorded(&server, "change|admin|http 127.0.0.1|done: POST /api/v1/entities/block");
 }

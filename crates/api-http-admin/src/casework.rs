@@ -114,12 +114,10 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     run_ledger_call(node, caller, &pack, call(holding)).await
 }
 
-/// Requires the PERSONAL permission and audits the access. Lookups by key need it too, because a caller could
-/// otherwise discover keys by enumeration.
+/// Requires the PERSONAL permission. Lookups by key need it too, because a caller could otherwise discover
+/// keys by enumeration.
 pub(crate) fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<()> {
-    caller.require(Permission::Personal, format_args!("{verb} {keys} (personal data)"))?;
-    caller.audit_personal_read(keys);
-    Ok(())
+    Ok(caller.require(Permission::Personal, format_args!("{verb} {keys} (personal data)"))?)
 }
 
 /// Requires the PERSONAL permission if the pack has personal keys. Callers without it are rejected instead of

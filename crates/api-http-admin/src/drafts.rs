@@ -38,11 +38,11 @@ type Changes = BTreeMap<String, Option<String>>;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list_drafts, Read(Rules), Leader, Retry),
-        route!(get_draft, Read(Rules), Leader, Retry),
-        route!(save_draft, Change(Rules), Leader, Retry),
-        route!(discard_draft, Change(Rules), Leader, Retry),
-        route!(rebase_draft, Change(Rules), Leader, Retry),
+        route!(list_drafts, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(get_draft, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(save_draft, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(discard_draft, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(rebase_draft, Change(Rules), Leader, Retry, reads_rows = false),
     ]
 }
 

@@ -34,7 +34,7 @@ use tollgate_analysis::{
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::security::Caller;
 use tollgate_procedures::abort::Abort;
-use tollgate_rules::{PolicyName, masking};
+use tollgate_rules::PolicyName;
 use tollgate_services::rules::jobs::{
     Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
 };
@@ -65,7 +65,7 @@ pub(crate) fn routes() -> Routes<JobState> {
     let mut routes = vec![
         route!(backtest_pack, Read(Rules), Leader, Retry),
         route!(report_pack, Read(Rules), Leader, Retry),
-        route!(erase_entity, Change(Admin), Leader, NoRetry),
+        route!(erase_entity, Change(Admin), Leader, NoRetry, reads_rows = true),
         route!(run_policy, Change(Rules), Leader, NoRetry),
     ];
 
@@ -125,8 +125,6 @@ async fn backtest_pack(
     JsonBody(request): JsonBody<BacktestRequest>,
 ) -> Result<JobStream<BacktestResult>> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
-    // The candidate rules can read any column.
-    caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
     let period = period(request.since, request.until);
     let node = context.clone();
     let runtime = tokio::runtime::Handle::current();
@@ -183,13 +181,6 @@ async fn report_pack(
     JsonBody(request): JsonBody<ReportRequest>,
 ) -> Result<JobStream<PackReport>> {
     let pack = deployed_pack(&context, &pack)?.name;
-    let registry = context.router.registry();
-
-    // A report identifies events and their entities.
-    if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
-        caller.audit_personal_read(format_args!("a report of {pack}"));
-    }
-
     stream_job(&context, &lock, caller, format, move |job| {
         job.report(&pack, &period(request.since, request.until), &request.ranking)
     })

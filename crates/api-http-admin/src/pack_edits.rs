@@ -50,7 +50,7 @@ pub(crate) struct EditedPack {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(edit_pack, Read(Rules), Leader, Retry)]
+    vec![route!(edit_pack, Read(Rules), Leader, Retry, reads_rows = false)]
 }
 
 /// List or edit the rules in pack files

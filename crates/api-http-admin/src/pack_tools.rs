@@ -23,9 +23,9 @@ const CHOICES_MAX: usize = 64;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(generate_pack, Read(Rules), Leader, Retry),
-        route!(test_pack, Read(Rules), Leader, Retry),
-        route!(get_pack_tests, Read(Rules), Leader, Retry),
+        route!(generate_pack, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(test_pack, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(get_pack_tests, Read(Rules), Leader, Retry, reads_rows = false),
     ]
 }
 

@@ -49,17 +49,17 @@ pub type Files = BTreeMap<String, String>;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list_packs, Read(Decisions), Leader, Retry),
-        route!(get_pack_version, Read(Decisions), Leader, Retry),
-        route!(pull_pack, Read(Decisions), Leader, Retry),
-        route!(deploy_pack, Change(Rules), Leader, Retry),
-        route!(check, Read(Rules), Leader, Retry),
-        route!(diff_pack, Read(Rules), Leader, Retry),
-        route!(shadow_pack, Change(Rules), Leader, Retry),
-        route!(roll_back_pack, Change(Rules), Leader, Retry),
-        route!(get_pending_deployment, Read(Decisions), Leader, Retry),
-        route!(cancel_pending_deployment, Change(Rules), Leader, Retry),
-        route!(get_pack_history, Read(Decisions), Leader, Retry),
+        route!(list_packs, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(get_pack_version, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(pull_pack, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(deploy_pack, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(check, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(diff_pack, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(shadow_pack, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(roll_back_pack, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(get_pending_deployment, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(cancel_pending_deployment, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(get_pack_history, Read(Decisions), Leader, Retry, reads_rows = false),
     ]
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn routes() -> Routes<WebhookContext> {
         route!(delete_webhook, Read(Admin), Leader, Retry),
         route!(rotate_webhook_secret, Read(Admin), Leader, Retry),
         route!(test_webhook, Read(Admin), Leader, Retry),
-        route!(list_webhook_messages, Read(Admin), Leader, Retry),
+        route!(list_webhook_messages, Read(Admin), Leader, Retry, reads_rows = true),
         route!(retry_webhook_messages, Read(Admin), Leader, Retry),
     ]
 }
@@ -373,12 +373,10 @@ struct UndeliveredPage {
     responses((status = 200, description = "A page of messages", body = UndeliveredPage)))]
 async fn list_webhook_messages(
     State(context): AppState,
-    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     QueryParams(filter): QueryParams<MessageFilter>,
 ) -> Result<Json<UndeliveredPage>> {
     find(&context, &name).await?;
-    caller.audit_personal_read(format_args!("messages of webhook {name}"));
 
     let states = filter.state.map_or(DeliveryState::ALL.into(), |state| vec![state]);
     let call = WebhookQueue { name, states, offset: filter.offset.unwrap_or(0), limit: PAGE_MAX + 1 };

@@ -6,7 +6,7 @@
 use crate::{
     HttpContext,
     error::{ApiError, Result},
-    routing::{MatchedRoute, Subject},
+    routing::{MatchedRoute, Permission, Requirement, Subject},
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -40,6 +40,20 @@ pub(crate) struct Action<'a> {
 }
 
 impl Action<'_> {
+    /// Records the request as a read of personal data, unless it is masked or there is no such data.
+    pub(crate) fn audit_read(&self, caller: &Caller) {
+        // Backtests and training sets copy events in bulk, so they are audited even without personal columns.
+        let is_bulk = self.route.properties.requirement == Requirement::Read(Permission::Rules);
+        let has_personal =
+            || self.context.router.registry().catalog().tables.iter().any(|table| table.has_personal());
+        let is_unmasked = caller.privileges().has(Permission::Personal)
+            || self.route.properties.requirement == Requirement::Change(Permission::Backup);
+
+        if is_unmasked && (is_bulk || has_personal()) {
+            caller.audit_personal_read(self);
+        }
+    }
+
     /// Returns whether the route's subject, which is `key`, must be masked.
     fn is_personal(&self, key: &str) -> bool {
         let registry = self.context.router.registry();

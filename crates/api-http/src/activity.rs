@@ -103,7 +103,6 @@ async fn get_procedure_activity(
 
     if masking::shows_personal(registry.mask_context(), reader) {
         caller.require(Permission::Personal, "count events by a personal column")?;
-        caller.audit_personal_read(reader.table());
     }
 
     let to_us = params.to.map_or_else(clock::wall_us, |to| to.0);

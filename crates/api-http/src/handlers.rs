@@ -144,6 +144,10 @@ impl Handlers {
             return Err(error);
         }
 
+        if route.properties.reads_rows {
+            action.audit_read(&caller);
+        }
+
         let record =
             matches!(requirement, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());

@@ -166,7 +166,7 @@ impl ImportRequest {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(import_events, Change(Rules), Leader, Retry)]
+    vec![route!(import_events, Change(Rules), Leader, Retry, reads_rows = false)]
 }
 
 /// Import past events

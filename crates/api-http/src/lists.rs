@@ -21,7 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list_lists, Read(Review), Leader, Retry),
+        route!(list_lists, Read(Review), Leader, Retry, reads_rows = false),
         route!(get_list_entries, Read(Review), Leader, Retry),
         route!(change_list, Change(Review), Leader, Retry),
     ]

@@ -19,10 +19,10 @@ use utoipa::ToSchema;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list_model_files, Read(Decisions), Leader, Retry),
-        route!(begin_model_upload, Change(Rules), Leader, Retry),
-        route!(upload_model_chunk, Change(Rules), Leader, Retry),
-        route!(download_model_chunk, Read(Decisions), Leader, Retry),
+        route!(list_model_files, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(begin_model_upload, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(upload_model_chunk, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(download_model_chunk, Read(Decisions), Leader, Retry, reads_rows = false),
         route!(remove_model_file, Change(Admin), Leader, Retry),
     ]
 }

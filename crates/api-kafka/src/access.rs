@@ -49,10 +49,7 @@ pub(crate) fn audit_write(broker: &KafkaBroker, caller: &Caller, topic: &Topic) 
     match &topic.content {
         Content::Procedure(target) => {
             let registry = broker.context.router.registry();
-            let called = registry.get(target.procedure);
-            if called.is_audited() {
-                caller.audit_write(format_args!("{} through topic {}", called.procedure.name, topic.name));
-            }
+            caller.audit_topic_call(registry.get(target.procedure), &topic.name);
         }
         _ => caller.audit_write(format_args!("Produce {}", topic.name)),
     }

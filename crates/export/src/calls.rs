@@ -36,13 +36,20 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// One export thread's blocking interface to the node.
 pub(crate) struct Caller {
     pub(crate) node: SourceNode,
+    export: String,
     /// The runtime for awaiting executors and the schema registry.
     runtime: Runtime,
 }
 
 impl Caller {
-    pub(crate) fn new(node: SourceNode) -> std::io::Result<Caller> {
-        Ok(Caller { node, runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()? })
+    pub(crate) fn new(node: SourceNode, export: &str) -> std::io::Result<Caller> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(Caller { node, export: export.to_string(), runtime })
+    }
+
+    /// Records in the audit log that the export has read rows of `table`, if it has personal columns.
+    pub(crate) fn audit_read(&self, table: TableId) {
+        self.node.security.audit_delivery(table, format_args!("export {}", self.export));
     }
 
     /// Runs a future to completion on this thread.
@@ -121,10 +128,13 @@ pub(crate) struct PendingRows {
 impl PendingRows {
     pub(crate) fn wait(self, caller: &Caller) -> Result<StreamSlice, CallError> {
         let PendingRows { stream, partition, pending } = self;
-        match caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, pending.slice()).await }) {
-            Ok(slice) => Ok(slice?),
-            Err(_) => Err(CallError::ReadTimedOut { stream, partition }),
+        let slice = caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, pending.slice()).await });
+        let slice = slice.map_err(|_| CallError::ReadTimedOut { stream, partition })??;
+
+        if slice.rows().next().is_some() {
+            caller.audit_read(stream);
         }
+        Ok(slice)
     }
 }
 

@@ -151,15 +151,21 @@ impl Exports {
                         .iter()
                         .map(|partition_export| partition_export.stats.clone())
                         .collect();
-                    let worker =
-                        AtLeastOnce::new(export.clone(), Caller::new(node.clone())?, partition_exports);
+                    let worker = AtLeastOnce::new(
+                        export.clone(),
+                        Caller::new(node.clone(), &export.name)?,
+                        partition_exports,
+                    );
                     exports.spawn(stats, move |stop| worker.run(stop))?;
                 }
                 ExportMode::ExactlyOnce => {
                     for partition_export in partition_exports {
                         let stats = vec![partition_export.stats.clone()];
-                        let worker =
-                            ExactlyOnce::new(export.clone(), Caller::new(node.clone())?, partition_export);
+                        let worker = ExactlyOnce::new(
+                            export.clone(),
+                            Caller::new(node.clone(), &export.name)?,
+                            partition_export,
+                        );
                         exports.spawn(stats, move |stop| worker.run(stop))?;
                     }
                 }
@@ -175,11 +181,16 @@ impl Exports {
         let (tables, streams): (Vec<_>, Vec<_>) =
             node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
         if !streams.is_empty() {
-            let worker = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
+            let worker =
+                StreamExport::new(export.clone(), Caller::new(node.clone(), &export.name)?, &streams);
             self.spawn(streams, move |stop| worker.run(stop))?;
         }
         if !tables.is_empty() {
-            let worker = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
+            let worker = TableExport {
+                export: export.clone(),
+                caller: Caller::new(node.clone(), &export.name)?,
+                tables,
+            };
             self.spawn(worker.tables.clone(), move |stop| worker.run(stop))?;
         }
 

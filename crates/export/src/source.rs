@@ -3,7 +3,7 @@
 use crate::stats::ExportStats;
 use std::sync::Arc;
 use tollgate_engine::high_watermarks::HighWatermarks;
-use tollgate_node::{calls::router::CallRouter, runtime::executors::Executors};
+use tollgate_node::{calls::router::CallRouter, runtime::executors::Executors, security::Security};
 use tollgate_services::schema_registry::Schemas;
 
 /// Handles to the node whose rows are exported.
@@ -17,5 +17,6 @@ pub struct SourceNode {
     pub executors: Executors,
     pub high_watermarks: Arc<HighWatermarks>,
     pub schemas: Arc<Schemas>,
+    pub security: Arc<Security>,
     pub stats: Arc<ExportStats>,
 }

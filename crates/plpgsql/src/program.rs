@@ -1,7 +1,7 @@
 //! The compiled form of a procedure: a tree of statements whose variables are slots and whose SQL is planned.
 
 use std::{collections::BTreeSet, ops::Range};
-use tollgate_schema::{catalog::TableId, plpgsql::ParameterMode};
+use tollgate_schema::{catalog::TableId, mask::PersonalReads, plpgsql::ParameterMode};
 use tollgate_sql::{
     Column, Function, SqlType,
     embedded::{Expression, Prepared},
@@ -45,6 +45,8 @@ pub struct Program {
     pub slots: usize,
     /// The tables and streams that its SQL writes.
     pub written_tables: BTreeSet<TableId>,
+    /// The personal columns that its SQL uses.
+    pub personal_reads: PersonalReads,
     /// The unmodified parameters that are the partition keys of all its SQL, or `None` if it has others.
     pub key_parameters: Option<BTreeSet<usize>>,
     pub(crate) name: String,

@@ -33,7 +33,7 @@ use tollgate_rules::{
     compile::{pack_schema, routing::event_tables},
     deploy::conflicts::Conflict,
     event_reader::{EventReader, EventReaders},
-    masking::MaskContext,
+    masking::{self, MaskContext},
     model_store::ModelSet,
     runtime::callee::SharedTokenKey,
 };
@@ -42,6 +42,7 @@ use tollgate_schema::{
     ddl::{self, DdlError},
     decision_tables,
     expression::{RowCostError, check_row_cost},
+    mask::PersonalReads,
     suggest::did_you_mean,
 };
 use tollgate_storage::{Store, TokenColumns};
@@ -93,6 +94,8 @@ pub struct RegisteredProcedure {
     /// The tokenized columns, to which this procedure must not write plaintext. `None` for a pack's
     /// procedures, which enforce that restriction themselves.
     pub token_columns: Option<Arc<TokenColumns>>,
+    /// The audit log's description of the personal data that a call reads, if it reads any.
+    pub personal_reads: Option<Box<str>>,
     origin: Origin,
     /// A nonzero number that is unique across all registries, so it also identifies the entry's catalog.
     pub(crate) serial: u64,
@@ -492,6 +495,8 @@ impl Registry {
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
         let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
+        let reads = self.personal_reads(&procedure, origin, policy.as_deref());
+        let personal_reads = (!reads.is_empty()).then(|| format!("{reads} in {}", procedure.name).into());
         let tables = tables.into();
         let token_columns = if origin == Origin::Pack { None } else { self.token_columns.clone() };
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
@@ -504,9 +509,37 @@ impl Registry {
             policy,
             evaluated_policy,
             token_columns,
+            personal_reads,
             origin,
             serial,
         });
+    }
+
+    /// Returns the personal data that a client reads by calling `procedure`.
+    fn personal_reads(
+        &self,
+        procedure: &Procedure,
+        origin: Origin,
+        policy: Option<&Policy>,
+    ) -> PersonalReads {
+        let mut reads = PersonalReads::default();
+        match (&procedure.personal_reads, policy, origin) {
+            (Some(planned), ..) => reads.clone_from(planned),
+            (None, Some(policy), _) => {
+                reads = masking::response_reads(policy, &self.catalog, procedure.read_only)
+            }
+            (None, None, Origin::Schema(schema @ 1..)) => {
+                let names = self.schemas[schema].tables.iter().chain(&procedure.reads_tables);
+                for table in names.filter_map(|name| self.catalog.find(name)) {
+                    reads.add_columns(&self.catalog, table, |_| true);
+                }
+            }
+            // System procedures can read any table, and do not mask it.
+            _ if procedure.read_only && procedure.name.starts_with('@') => reads.add_source("unmasked rows"),
+            _ => {}
+        }
+
+        reads
     }
 
     /// Returns the number of schemas, including the system schema.

@@ -194,7 +194,8 @@ impl Services {
             security: security.clone(),
         });
 
-        let webhooks = WebhookService::new(core.router.clone(), core.high_watermarks.clone());
+        let webhooks =
+            WebhookService::new(core.router.clone(), core.high_watermarks.clone(), security.clone());
         Ok(Services {
             security,
             ports,

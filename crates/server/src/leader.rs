@@ -98,6 +98,7 @@ impl LeaderTasks {
                 executors: core.executors.clone(),
                 high_watermarks: core.high_watermarks.clone(),
                 schemas: services.schemas.clone(),
+                security: services.security.clone(),
                 stats: services.export_stats.clone(),
             },
             core,

@@ -229,9 +229,7 @@ impl Runner {
             (TaskScope::Database | TaskScope::Hosts, _) => vec![None],
         };
 
-        if registry.get(id).is_audited() {
-            self.scheduler.security.audit_task_write(task);
-        }
+        self.scheduler.security.audit_task(task, registry.get(id));
 
         let mut outcome = Ok(());
         for partition in partitions {

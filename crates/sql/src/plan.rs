@@ -6,7 +6,12 @@ use crate::{
     system_view::SystemView,
 };
 use std::{ops::RangeInclusive, sync::Arc};
-use tollgate_schema::{catalog::TableId, mask::Mask, row, types::Type};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    mask::{Mask, PersonalReads},
+    row,
+    types::Type,
+};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
@@ -160,6 +165,8 @@ pub(crate) struct Scan {
     pub(crate) early: Vec<Load>,
     /// Columns that are loaded only for rows that satisfy the conditions.
     pub(crate) late: Vec<Load>,
+    /// Includes the slot of each column that the statement uses, even if only an index or a summary reads it.
+    pub(crate) used: Slots,
     pub(crate) summary: Option<Summary>,
     /// If set, this view produces the rows, and only the slots of `columns` are meaningful.
     pub(crate) view: Option<Box<ViewScan>>,
@@ -460,6 +467,20 @@ impl Scan {
         let read =
             self.columns.iter().filter(|load| tested.contains(&load.slot) || needed.contains(&load.slot));
         (self.early, self.late) = read.partition(|load| tested.contains(&load.slot));
+        self.used.extend(self.early.iter().chain(&self.late).map(|load| load.slot));
+    }
+
+    /// Adds the personal columns that the statement uses from this scan, unless they are masked.
+    pub(crate) fn add_personal_reads(&self, catalog: &Catalog, reads: &mut PersonalReads) {
+        match self.view.as_deref() {
+            Some(ViewScan { view, .. }) if view.reveals_personal() => {
+                reads.add_source(view.definition().table)
+            }
+            None if self.mask.is_none() => {
+                reads.add_columns(catalog, self.table, |column| self.used.contains(&(self.first + column)));
+            }
+            _ => {}
+        }
     }
 }
 

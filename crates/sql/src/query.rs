@@ -11,7 +11,11 @@ use crate::{
     plan::{Node, Path, Placement, Scan, visit_scans},
 };
 use std::collections::BTreeSet;
-use tollgate_schema::{catalog::TableId, ring::Ring};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    mask::PersonalReads,
+    ring::Ring,
+};
 
 /// A planned query, which can be run any number of times.
 #[derive(Debug)]
@@ -111,6 +115,13 @@ impl Query {
             tables.insert(scan.table);
         });
         tables
+    }
+
+    /// Returns the unmasked personal columns that the query uses in any clause, view or subquery.
+    pub fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {
+        let mut reads = PersonalReads::default();
+        visit_scans(&self.node, &mut |scan| scan.add_personal_reads(catalog, &mut reads));
+        reads
     }
 
     /// Returns the tables that a read snapshot must contain, including all those behind system views.

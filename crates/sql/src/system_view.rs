@@ -43,6 +43,9 @@ pub type ViewSink<'a> = &'a mut dyn FnMut(Option<ViewRow<'_>>) -> Result<bool, S
 pub trait SystemView: Debug + Send + Sync {
     fn definition(&self) -> &'static ViewDefinition;
 
+    /// Returns whether the rows can contain unmasked personal data.
+    fn reveals_personal(&self) -> bool;
+
     /// Returns whether the order of the rows could reveal a masked value, so that they must be sorted.
     fn hides_order(&self) -> bool;
 

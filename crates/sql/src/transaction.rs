@@ -17,6 +17,7 @@ use crate::{
 use std::collections::BTreeMap;
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
+    mask::PersonalReads,
     ring::Ring,
     row::RowRef,
 };
@@ -241,6 +242,14 @@ impl Statement {
     /// Returns the statement if it is a write.
     pub fn as_write(&self) -> Option<&Write> {
         if let Statement::Write(write) = self { Some(write) } else { None }
+    }
+
+    /// Returns the unmasked personal columns that the statement uses in any clause, view or subquery.
+    pub fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {
+        match self {
+            Statement::Query(query) => query.personal_reads(catalog),
+            Statement::Write(write) => write.personal_reads(catalog),
+        }
     }
 
     /// Returns the result columns of a query or a RETURNING clause.

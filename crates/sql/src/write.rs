@@ -23,6 +23,7 @@ use std::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
+    mask::PersonalReads,
     record::{RowError, decode_row, encode_row},
     ring::Ring,
     row::{self, RowBuf, RowRef},
@@ -200,6 +201,19 @@ impl Write {
             tables.insert(scan.table);
         });
         tables
+    }
+
+    /// Returns the unmasked personal columns that the statement uses in any clause, view or subquery.
+    pub(crate) fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {
+        let mut reads = PersonalReads::default();
+        self.visit_scans(&mut |scan| scan.add_personal_reads(catalog, &mut reads));
+
+        let returned = self.returning.iter().map(|returning| &returning.row);
+        for scan in returned.chain(self.on_conflict().map(|clause| &clause.existing)) {
+            scan.add_personal_reads(catalog, &mut reads);
+        }
+
+        reads
     }
 
     /// Returns the partitions that the statement reads or writes.

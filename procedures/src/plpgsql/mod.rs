@@ -61,6 +61,11 @@ pub(crate) fn compile(
     let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
     let signature = program.signature.clone();
     let read_only = program.written_tables.is_empty() && callees.is_empty();
+    let mut personal_reads = program.personal_reads.clone();
+    for callee in &callees {
+        personal_reads.merge(callee.personal_reads(catalog));
+    }
+
     let parameters = signature.inputs().map(|input| Parameter {
         name: input.name.clone(),
         column_type: input.sql_type.column_type(),
@@ -85,6 +90,7 @@ pub(crate) fn compile(
     let mut procedure = Procedure::new(name, parameters.collect(), kind, code);
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
+    procedure.personal_reads = Some(personal_reads);
 
     let clause = match &declaration.partition {
         Some(clause) if kind == Kind::Multi => clause,

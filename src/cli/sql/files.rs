@@ -89,7 +89,8 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
             file.write_all(&csv(table, put_csv_text))?;
             if has_formulas(table) {
                 eprintln!(
-                    "warning: a spreadsheet would evaluate text in this file as a formula; use --csv to escape it"
+                    "warning: a spreadsheet would evaluate text in this file as a formula; use --csv to \
+                     escape it"
                 );
             }
         }
@@ -109,9 +110,9 @@ mod tests {
 
     #[test]
     fn formulas_are_escaped_only_for_spreadsheets() {
-        let columns = vec![("note".to_string(), code::from_type(tollgate_schema::types::Type::BigInt))];
+        let columns = vec![("note".to_string(), code::STRING)];
         let rows = ["=1+1", "-5"].map(|text| vec![Value::from(text)]).to_vec();
-        let table = ResultTable { columns, rows };
+        let table = ResultTable { columns, rows, text_types: Default::default() };
 
         assert!(has_formulas(&table));
         assert_eq!(csv(&table, put_spreadsheet_text), b"note\n\"'=1+1\"\n-5\n");

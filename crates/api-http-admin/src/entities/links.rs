@@ -113,8 +113,6 @@ pub(crate) async fn search(
 
     graph.warnings.extend(directory.hidden_warnings(is_reached));
     graph.complete = graph.warnings.is_empty();
-    directory.sources.retain(is_reached);
-    directory.audit(&directory.sources, "linked entities");
 
     for (node, (status, _)) in graph.nodes.iter_mut().zip(statuses) {
         node.status = status;

@@ -36,7 +36,7 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
     let mut routes = vec![
-        route!(list_entity_types, Read(Decisions), Leader, Retry),
+        route!(list_entity_types, Read(Decisions), Leader, Retry, reads_rows = false),
         route!(find_entities, Read(Decisions), Leader, Retry),
     ];
     routes.extend(events::routes());
@@ -142,12 +142,6 @@ impl<'a> Directory<'a> {
             format!("The {name} keys of {policy} are omitted, because they require the PERSONAL permission.")
         };
         self.hidden.iter().filter(|source| is_selected(source)).map(warning).collect()
-    }
-
-    fn audit(&self, sources: &[EntitySource], data: &str) {
-        if !self.context.security.is_auth_disabled() && sources.iter().any(|source| source.reveals_personal) {
-            self.caller.audit_personal_read(data);
-        }
     }
 }
 
@@ -283,7 +277,6 @@ async fn find_entities(
             !entity.records.is_empty() || entity.lists.as_ref().is_some_and(|lists| !lists.is_empty());
         has_data |= is_known;
         if is_known || wanted.is_some() {
-            directory.audit(&sources, &format!("an entity of type {}", entity.entity_type));
             entities.push(entity);
         }
     }

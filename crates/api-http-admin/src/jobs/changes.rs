@@ -139,7 +139,6 @@ pub(super) fn routes() -> Routes<JobState> {
 )]
 async fn list_backtest_changes(
     State(JobState { stored, .. }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     Path(name): Path<BacktestName>,
     QueryParams(filter): QueryParams<ChangeFilter>,
     QueryParams(paging): QueryParams<Paging>,
@@ -156,7 +155,6 @@ async fn list_backtest_changes(
         position.ok_or_else(|| ApiError::parameter("cursor", "use the next_cursor of the previous page"))?;
     let (changes, next) = stored.page(&name, Arc::new(filter), position, limit).await?;
 
-    caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     Ok(Json(ChangedDecisionPage { changes, next_cursor: next.map(|next| format!("{next:032x}")) }))
 }
 
@@ -179,7 +177,6 @@ async fn export_backtest_changes(
     QueryParams(filter): QueryParams<ChangeFilter>,
 ) -> Result<Response> {
     stored.get(&name)?;
-    caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     let disposition = format!("attachment; filename=\"{}-changes.csv\"", name.pack);
 
     let (sender, chunks) = mpsc::channel(1);

@@ -75,7 +75,6 @@ async fn export_training_set(
     JsonBody(request): JsonBody<TrainingSetRequest>,
 ) -> Result<Response> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
-    caller.audit_personal_read(format_args!("a training set of {}", pack.name));
 
     let (sender, chunks) = mpsc::channel(4);
     let period = period(request.since, request.until);

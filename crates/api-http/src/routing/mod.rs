@@ -120,6 +120,9 @@ pub struct Properties {
     pub retry_safety: RetrySafety,
     pub protocol: Protocol,
     pub subject: Subject,
+    /// Whether the handler can read stored events or values derived from them. If the caller may see personal
+    /// data, the request is then audited as a read of it. The default follows from the route's permission.
+    pub reads_rows: bool,
     /// Whether the route runs ad hoc SQL, which is canceled if the client disconnects from a follower.
     pub runs_sql: bool,
     /// See [`Ticket::is_bounded`](tollgate_node::peers::ticket::Ticket::is_bounded).
@@ -135,7 +138,16 @@ pub struct Properties {
 
 impl Properties {
     pub const fn new(requirement: Requirement, locality: Locality, retry_safety: RetrySafety) -> Properties {
+        use Permission::{Backup, Decisions, Review, Rules};
+
+        let reads_rows = matches!(
+            requirement,
+            Requirement::Read(Decisions | Review | Rules | Backup)
+                | Requirement::Change(Decisions | Review | Rules | Backup)
+        );
+
         Properties {
+            reads_rows,
             requirement,
             locality,
             retry_safety,

@@ -108,7 +108,7 @@ impl Search {
         source: &str,
     ) -> Result<Vec<DecisionSummary>> {
         let registry = self.context.router.registry();
-        let summaries = hits.into_iter().map(|hit| summarize(&registry, caller, hit, source));
+        let summaries = hits.into_iter().map(|hit| summarize(&registry, caller, hit));
         let summaries = summaries.collect::<Result<Vec<_>, _>>()?;
         let mut summaries = masked_for(&self.context, &registry, caller, summaries, source).await?;
 
@@ -131,7 +131,7 @@ impl Search {
     }
 }
 
-fn summarize(registry: &Registry, caller: &Caller, hit: Hit, source: &str) -> Result<DecisionSummary> {
+fn summarize(registry: &Registry, caller: &Caller, hit: Hit) -> Result<DecisionSummary> {
     let decision = StoredDecision::read(&hit.decision).map_err(ApiError::internal)?;
     let policy = registry.policies().get(&decision.pack, &decision.policy);
     let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
@@ -151,13 +151,10 @@ fn summarize(registry: &Registry, caller: &Caller, hit: Hit, source: &str) -> Re
     summary.is_fraud = hit.is_fraud;
     if summary.label.is_some()
         && policy.is_none_or(|policy| is_personal(registry, policy, policy.event.label))
+        && !caller.privileges().has(Permission::Personal)
     {
-        if caller.privileges().has(Permission::Personal) {
-            caller.audit_personal_read(source);
-        } else {
-            summary.label = Some(STARS.to_string());
-            summary.is_fraud = None;
-        }
+        summary.label = Some(STARS.to_string());
+        summary.is_fraud = None;
     }
 
     Ok(summary)

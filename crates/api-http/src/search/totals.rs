@@ -326,9 +326,7 @@ impl<'a> PolicyView<'a> {
             }
 
             let is_allowed = caller.privileges().has(Permission::Personal);
-            if is_allowed {
-                caller.audit_personal_read(format_args!("the totals of {name}"));
-            } else {
+            if !is_allowed {
                 warnings.push(format!("the {what} of {name} require the PERSONAL permission"));
             }
 

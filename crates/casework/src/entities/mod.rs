@@ -23,8 +23,6 @@ pub struct EntitySource {
     pub missing_index: Option<String>,
     /// Whether the user may look up and see the keys.
     pub is_visible: bool,
-    /// Whether the keys, amounts or labels are personal and the user may see them.
-    pub reveals_personal: bool,
     has_amounts: bool,
     has_labels: bool,
 }
@@ -41,14 +39,12 @@ impl EntitySource {
 
             for (entity, path) in policy.sources.entities.iter().enumerate() {
                 let has_personal_key = personal.entities.contains(&path.name);
-                let has_personal = has_personal_key || personal.has_personal_money || has_personal_label;
 
                 sources.push(EntitySource {
                     policy: policy.clone(),
                     entity,
                     missing_index: policy.missing_index(catalog, entity),
                     is_visible: may_see_personal || !has_personal_key,
-                    reveals_personal: may_see_personal && has_personal,
                     has_amounts: may_see_personal || !personal.has_personal_money,
                     has_labels: may_see_personal || !has_personal_label,
                 });

@@ -259,6 +259,10 @@ impl SystemView for View {
         self.definition
     }
 
+    fn reveals_personal(&self) -> bool {
+        !self.viewer.masks_personal && self.viewer.catalog.tables.iter().any(|table| table.has_personal())
+    }
+
     /// The partition of a row is a hash of its entity's key. Totals are merged across partitions.
     fn hides_order(&self) -> bool {
         self.definition.table != DECISION_TOTALS.table

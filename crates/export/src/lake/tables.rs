@@ -105,6 +105,10 @@ impl TableExport {
                 view.rows.narrow(&tables);
             }
 
+            if let Some(table) = self.caller.node.router.registry().catalog().find(&stats.stream_name) {
+                self.caller.audit_read(table);
+            }
+
             let path = layout::table_file(&stats.stream_name, start_us);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
             let export = name.clone();

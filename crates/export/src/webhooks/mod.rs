@@ -27,6 +27,7 @@ use tollgate_node::{
         system,
     },
     runtime::replication::Replication,
+    security::Security,
 };
 use tollgate_procedures::system_call::SystemCall;
 use tollgate_sys::{clock, threads};
@@ -38,6 +39,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct WebhookService {
     router: Arc<CallRouter>,
     high_watermarks: Arc<HighWatermarks>,
+    security: Arc<Security>,
     changed: Notify,
     senders: Mutex<BTreeMap<String, RunningSender>>,
     statuses: Mutex<Vec<WebhookStatus>>,
@@ -85,10 +87,15 @@ impl SenderThread {
 }
 
 impl WebhookService {
-    pub fn new(router: Arc<CallRouter>, high_watermarks: Arc<HighWatermarks>) -> Arc<WebhookService> {
+    pub fn new(
+        router: Arc<CallRouter>,
+        high_watermarks: Arc<HighWatermarks>,
+        security: Arc<Security>,
+    ) -> Arc<WebhookService> {
         Arc::new(WebhookService {
             router,
             high_watermarks,
+            security,
             changed: Notify::new(),
             senders: Mutex::default(),
             statuses: Mutex::default(),

@@ -123,6 +123,11 @@ impl Sender {
         };
 
         if !batch.messages.is_empty() {
+            let catalog = service.router.registry().catalog().clone();
+            for stream in batch.webhook.events.iter().filter_map(|event| catalog.find(event.stream())) {
+                service.security.audit_delivery(stream, format_args!("webhook {}", self.name));
+            }
+
             let pause = self.deliver(batch).await?;
             let _ = timeout(pause, control.changed.notified()).await;
             return Ok(());

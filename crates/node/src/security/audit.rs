@@ -18,6 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tollgate_procedures::builtin::audit::{AuditAppend, AuditEvent};
+use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_sys::{clock, tls::Stream};
 
 /// Maximum events per batch. This many fit in one peer message even with worst-case JSON escaping.
@@ -60,7 +61,7 @@ impl Kind {
 }
 
 /// A client's protocol and IP address.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub struct Origin {
     pub protocol: &'static str,
     pub address: IpAddr,
@@ -112,9 +113,42 @@ impl Audit {
     }
 
     /// Queues an event, or only counts it if it repeats a recent one.
-    pub(super) fn record_or_count(&self, kind: Kind, user: &str, origin: Option<Origin>, subject: String) {
-        if self.backlog.lock().push_or_count(kind, self.event(kind, user, origin, subject)) {
+    pub(super) fn record_or_count(
+        &self,
+        kind: Kind,
+        user: &str,
+        origin: Option<Origin>,
+        subject: impl AsRef<str>,
+    ) {
+        let subject = subject.as_ref();
+        let event = || self.event(kind, user, origin, subject.to_string());
+        if self.backlog.lock().push_or_count(kind, user, (origin, subject), event) {
             self.wakeup.notify_one();
+        }
+    }
+
+    /// Records the writes and the reads of personal data of a call, whichever port or feature makes it.
+    /// `through` is the kind and name of the topic or task that makes the call.
+    #[inline]
+    pub(super) fn record_call(
+        &self,
+        user: &str,
+        origin: Option<Origin>,
+        called: &RegisteredProcedure,
+        through: Option<(&str, &str)>,
+    ) {
+        let record = |kind, subject: &str| match through {
+            Some((feature, name)) => {
+                self.record_or_count(kind, user, origin, format!("{subject} through {feature} {name}"))
+            }
+            None => self.record_or_count(kind, user, origin, subject),
+        };
+
+        if called.is_audited() {
+            record(Kind::Write, &called.procedure.name);
+        }
+        if let Some(reads) = &called.personal_reads {
+            record(Kind::PersonalRead, reads);
         }
     }
 

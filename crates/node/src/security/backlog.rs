@@ -8,7 +8,7 @@ use super::audit::Kind;
 use rustc_hash::FxHashMap;
 use std::{
     collections::VecDeque,
-    hash::{BuildHasher, RandomState},
+    hash::{BuildHasher, Hash, RandomState},
 };
 use tollgate_config::limits;
 use tollgate_procedures::builtin::audit::{AuditEvent, TEXT_BYTES_MAX};
@@ -50,11 +50,17 @@ impl Backlog {
         }
     }
 
-    /// Queues a new event or counts a repeated one, in constant time. Returns whether it was queued.
-    pub(super) fn push_or_count(&mut self, kind: Kind, mut event: AuditEvent) -> bool {
-        event.subject.truncate(event.subject.floor_char_boundary(SUBJECT_BYTES_MAX));
-        let group = self.hasher.hash_one((kind, &event.user_name));
-        let mut key = self.hasher.hash_one((group, &event.origin, &event.subject));
+    /// Queues a new event or counts a repeated one, in constant time. Returns whether it was queued. `detail`
+    /// identifies the origin and the subject, so that a repeat allocates nothing.
+    pub(super) fn push_or_count(
+        &mut self,
+        kind: Kind,
+        user: &str,
+        detail: impl Hash,
+        event: impl FnOnce() -> AuditEvent,
+    ) -> bool {
+        let group = self.hasher.hash_one((kind, user));
+        let mut key = self.hasher.hash_one((group, detail));
         let distinct = self.distinct.entry(group).or_default();
 
         // Beyond the limit, the group's new events share one counter.
@@ -66,6 +72,8 @@ impl Backlog {
             return false;
         }
 
+        let mut event = event();
+        event.subject.truncate(event.subject.floor_char_boundary(SUBJECT_BYTES_MAX));
         if key == group {
             event.origin.clear();
             event.subject = "too many distinct events to list".to_string();
@@ -133,6 +141,10 @@ mod tests {
         }
     }
 
+    fn offer(backlog: &mut Backlog, kind: Kind, event: AuditEvent) -> bool {
+        backlog.push_or_count(kind, &event.user_name, &event.subject, || event.clone())
+    }
+
     fn subjects(backlog: &Backlog) -> Vec<String> {
         backlog.oldest(usize::MAX).into_iter().map(|event| event.subject).collect()
     }
@@ -141,7 +153,7 @@ mod tests {
     fn duplicates_are_counted_and_summarized() {
         let mut backlog = Backlog::default();
         assert_eq!(
-            ["a", "a", "b", "a"].map(|subject| backlog.push_or_count(Kind::Refusal, event(subject, 5))),
+            ["a", "a", "b", "a"].map(|subject| offer(&mut backlog, Kind::Refusal, event(subject, 5))),
             [true, false, true, false]
         );
 
@@ -150,17 +162,17 @@ mod tests {
 
         backlog.flush_counts(DEDUP_WINDOW_US + 5, false);
         assert_eq!(subjects(&backlog), ["a", "b", "a (2 more within a minute)"]);
-        assert!(backlog.push_or_count(Kind::Refusal, event("a", DEDUP_WINDOW_US + 6)));
+        assert!(offer(&mut backlog, Kind::Refusal, event("a", DEDUP_WINDOW_US + 6)));
     }
 
     #[test]
     fn floods_are_bounded_and_counted() {
         let mut backlog = Backlog::default();
         for number in 0..limits::AUDIT_DISTINCT_EVENTS_MAX + 500 {
-            backlog.push_or_count(Kind::Refusal, event(&number.to_string(), 0));
+            offer(&mut backlog, Kind::Refusal, event(&number.to_string(), 0));
         }
 
-        backlog.push_or_count(Kind::Refusal, AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
+        offer(&mut backlog, Kind::Refusal, AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
         assert_eq!(subjects(&backlog).pop().unwrap(), "his own");
 
         backlog.flush_counts(1, true);
@@ -178,10 +190,10 @@ mod tests {
     fn failed_change_flood_hides_no_write_and_leaks_no_state() {
         let mut backlog = Backlog::default();
         for number in 0..2 * limits::AUDIT_DISTINCT_EVENTS_MAX {
-            backlog.push_or_count(Kind::Change, event(&number.to_string(), 0));
+            offer(&mut backlog, Kind::Change, event(&number.to_string(), 0));
         }
 
-        backlog.push_or_count(Kind::Write, event("CARDS.delete", 0));
+        offer(&mut backlog, Kind::Write, event("CARDS.delete", 0));
         assert_eq!(subjects(&backlog).pop().unwrap(), "CARDS.delete");
 
         backlog.flush_counts(DEDUP_WINDOW_US, false);

@@ -21,7 +21,7 @@ use tollgate_procedures::builtin::audit::AuditEvent;
 use tollgate_registry::{
     Registry,
     privileges::{Permission, Privileges},
-    registry::ProcedureId,
+    registry::{ProcedureId, RegisteredProcedure},
 };
 use tollgate_rules::{
     Policy,
@@ -30,7 +30,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::ParamReader,
-    mask::Mask,
+    mask::{Mask, PersonalReads},
     task::TaskDef,
 };
 
@@ -258,8 +258,24 @@ impl Caller {
         }
     }
 
+    /// Records a read of data that has no schema to mark it as personal, such as dead letters.
     pub fn audit_personal_read(&self, source: impl Display) {
         self.audit(Kind::PersonalRead, source);
+    }
+
+    /// Records the personal columns that a plan reads, if there are any.
+    pub fn audit_reads(&self, reads: &PersonalReads) {
+        if !reads.is_empty() {
+            self.audit_personal_read(reads);
+        }
+    }
+
+    /// Records the calls that the caller makes by writing to `topic`.
+    pub fn audit_topic_call(&self, called: &RegisteredProcedure, topic: &str) {
+        if !self.security.is_auth_disabled() {
+            let user = self.name().unwrap_or_default();
+            self.security.audit.record_call(user, Some(self.origin), called, Some(("topic", topic)));
+        }
     }
 
     /// Records a denial and returns its error, which reads "may not `action`: requires `need`".
@@ -348,33 +364,30 @@ impl Caller {
             );
         }
 
-        // Like the rows of a default procedure, the features in a dry run's result cannot be masked.
-        if registered.dry_run_policy().is_some_and(|policy| has_personal_features(policy, catalog)) {
-            if !self.privileges.has(Permission::Personal) {
-                let need = "a role with PERSONAL because the policy's features derive from personal columns";
-                return Err(self.deny(format_args!("call {name}"), need));
-            }
-            self.audit_personal_read(name);
+        if registered.personal_reads.is_some() && !self.privileges.has(Permission::Personal) {
+            self.check_unmaskable(catalog, registered)?;
         }
 
-        match permission {
-            _ if registered.is_audited() => self.audit_write(name),
-            // The rows of a default procedure go straight to the socket and cannot be masked.
-            Permission::DefaultProcRead
-                if registered
-                    .default_procedure_table(catalog)
-                    .is_some_and(|table| self.mask(catalog, table).is_some()) =>
-            {
-                let need = "a role with PERSONAL because the table has personal columns; use SELECT to read \
-                     masked values";
-                return Err(self.deny(format_args!("call {name}"), need));
-            }
-            // Admin procedures return unmasked data.
-            Permission::Admin => self.audit_personal_read(name),
-            _ => {}
-        }
-
+        self.security.audit.record_call(self.name().unwrap_or_default(), Some(self.origin), registered, None);
         Ok(())
+    }
+
+    /// Fails for the generated procedures that return personal data, because results cannot be masked. The
+    /// author of any other procedure has chosen what it returns.
+    fn check_unmaskable(
+        &self,
+        catalog: &Catalog,
+        called: &RegisteredProcedure,
+    ) -> Result<(), PermissionDenied> {
+        let need = if called.dry_run_policy().is_some_and(|policy| has_personal_features(policy, catalog)) {
+            "a role with PERSONAL because the policy's features derive from personal columns"
+        } else if called.permission() == Permission::DefaultProcRead {
+            "a role with PERSONAL because the table has personal columns; use SELECT to read masked values"
+        } else {
+            return Ok(());
+        };
+
+        Err(self.deny(format_args!("call {}", called.procedure.name), need))
     }
 
     /// Records and returns a denial for reading the stream or topic `name`.
@@ -422,7 +435,7 @@ impl Caller {
             return Some(mask);
         }
 
-        self.audit_personal_read(&catalog.table(table).name);
+        self.audit_reads(&PersonalReads::of_table(catalog, table));
         None
     }
 }

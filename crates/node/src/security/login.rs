@@ -120,7 +120,7 @@ impl Security {
     pub fn reject_login(&self, user: &str, origin: Origin, reason: &str) -> LoginError {
         if !self.is_auth_disabled() {
             self.logins_refused.fetch_add(1, Ordering::Relaxed);
-            self.audit.record_or_count(Kind::LoginRefused, user, Some(origin), reason.to_string());
+            self.audit.record_or_count(Kind::LoginRefused, user, Some(origin), reason);
         }
         LoginError::Other(reason.to_string())
     }
@@ -291,7 +291,7 @@ impl Security {
             Kind::Login,
             caller.name().unwrap_or_default(),
             Some(caller.origin),
-            method.to_string(),
+            method,
         );
         caller
     }

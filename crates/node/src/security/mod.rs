@@ -56,6 +56,7 @@ use oidc::Provider;
 use parking_lot::{Mutex, RwLock};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     sync::{
         Arc, LazyLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -70,10 +71,11 @@ use tollgate_procedures::builtin::{
 use tollgate_registry::{
     Registry,
     privileges::{Permission, Privileges},
-    registry::ProcedureId,
+    registry::{ProcedureId, RegisteredProcedure},
 };
 use tollgate_schema::{
-    catalog::{Catalog, RoleDef},
+    catalog::{Catalog, RoleDef, TableId},
+    mask::PersonalReads,
     task::TaskDef,
 };
 use tollgate_storage::Store;
@@ -475,11 +477,28 @@ impl Security {
         Ok(())
     }
 
-    /// Records a write by a scheduled task.
-    pub fn audit_task_write(&self, task: &TaskDef) {
+    /// Records a call by a scheduled task.
+    pub fn audit_task(&self, task: &TaskDef, called: &RegisteredProcedure) {
         if !self.is_auth_disabled() {
-            let subject = format!("{} through task {}", task.procedure, task.name);
-            self.audit.record_or_count(Kind::Write, task.user.as_deref().unwrap_or_default(), None, subject);
+            let user = task.user.as_deref().unwrap_or_default();
+            self.audit.record_call(user, None, called, Some(("task", &task.name)));
+        }
+    }
+
+    /// Records that the server sends rows of `table` to `destination`, if it has personal columns.
+    pub fn audit_delivery(&self, table: TableId, destination: impl Display) {
+        if self.is_auth_disabled() {
+            return;
+        }
+
+        let reads = PersonalReads::of_table(self.router.registry().catalog(), table);
+        if !reads.is_empty() {
+            self.audit.record_or_count(
+                Kind::PersonalRead,
+                "",
+                None,
+                format!("{reads} through {destination}"),
+            );
         }
     }
 
@@ -566,7 +585,7 @@ impl Security {
     /// Records the shutdown and flushes the audit log.
     pub async fn stop(&self) {
         if !self.is_auth_disabled() {
-            self.audit.record_or_count(Kind::Node, "", None, "shutting down".to_string());
+            self.audit.record_or_count(Kind::Node, "", None, "shutting down");
             self.audit.close().await;
         }
     }

@@ -187,6 +187,7 @@ impl Compiler<'_> {
     /// Plans a statement, and records the partitions and tables that it accesses.
     pub(super) fn prepare(&mut self, text: Text, targets: &[SqlType]) -> Result<Sql> {
         let sql = self.plan(text, targets)?;
+        self.program.personal_reads.merge(sql.prepared.statement.personal_reads(self.catalog));
         if let Statement::Write(write) = &sql.prepared.statement {
             self.program.written_tables.insert(write.table());
         }

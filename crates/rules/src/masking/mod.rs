@@ -18,7 +18,7 @@ use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
-    mask::{self, STARS},
+    mask::{self, PersonalReads, STARS},
 };
 
 fn has_personal_column(table: &TableDef) -> bool {
@@ -141,6 +141,34 @@ pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
 pub fn has_personal_features(policy: &Policy, catalog: &Catalog) -> bool {
     let personal = PersonalNames::for_policy(policy, catalog);
     policy.logic.features.iter().any(|feature| personal.occurs_in(&feature.name))
+}
+
+/// Returns the personal data that the response of a policy or its dry run can contain.
+pub fn response_reads(policy: &Policy, catalog: &Catalog, is_dry_run: bool) -> PersonalReads {
+    let mut reads = PersonalReads::default();
+    if !reads_personal(policy, catalog) {
+        return reads;
+    }
+
+    let personal = PersonalNames::for_policy(policy, catalog);
+    let is_personal = |field: &OutputField| match *field {
+        // A repeated event returns the stored values, which the caller may not have sent.
+        OutputField::Value(index) => personal.occurs_in(&policy.event.names[index]),
+        OutputField::Computed(key, _) => {
+            policy.logic.computed_text(key).is_some_and(|text| personal.occurs_in(text))
+        }
+        OutputField::Reasons | OutputField::Customer => personal.has_personal_reason,
+        OutputField::Severity => personal.has_personal_severity,
+        _ => false,
+    };
+
+    if policy.outputs.response.iter().any(|(_, field)| is_personal(field))
+        || is_dry_run && has_personal_features(policy, catalog)
+    {
+        reads.add_source(&format!("the response of {}", policy.id.full_name));
+    }
+
+    reads
 }
 
 /// Returns whether any table that a policy reads has a personal column.

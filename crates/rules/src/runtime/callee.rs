@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     formats::{prepare, tokens::TokenKey},
+    masking,
     model::{Policies, Policy},
 };
 use std::sync::{Arc, OnceLock};
@@ -16,7 +17,10 @@ use tollgate_procedures::{
     parameter::Parameter,
     sql::SqlError,
 };
-use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, types::Type, value::Value};
+use tollgate_schema::{
+    catalog::Catalog, codec::ParamWriter, mask::PersonalReads, suggest::did_you_mean, types::Type,
+    value::Value,
+};
 
 /// The server's token key, which is read after the procedures are compiled.
 pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
@@ -98,6 +102,10 @@ impl Callee for PolicyCallee {
 
     fn columns(&self) -> &[(String, Type)] {
         &self.columns
+    }
+
+    fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {
+        masking::response_reads(&self.policy, catalog, false)
     }
 
     fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {

@@ -81,19 +81,6 @@ fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), 
     )
 }
 
-/// Records in the audit log which personal columns the caller is about to read.
-pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<TableId>) {
-    for table in tables.iter().map(|id| catalog.table(*id)).filter(|table| table.is_internal()) {
-        if !masks_personal(caller) && catalog.tables.iter().any(|table| table.has_personal()) {
-            caller.audit_personal_read(&table.name);
-        }
-    }
-
-    for table in tables {
-        drop(caller.mask(catalog, table));
-    }
-}
-
 /// Audits a transaction's reads and inserts, and returns the audit subject for its updates and deletes, if
 /// any. Inserts are too frequent to log individually, so the audit log only counts them. A trial run only
 /// reads.
@@ -105,30 +92,18 @@ pub(super) fn audit_writes(
 ) -> Option<String> {
     let mut changed = BTreeSet::new();
     for statement in statements {
-        let write = match statement {
-            Statement::Write(write) => write,
-            Statement::Query(query) => {
-                audit_reads(caller, catalog, query.tables());
-                continue;
-            }
-        };
+        caller.audit_reads(&statement.personal_reads(catalog));
+        let Statement::Write(write) = statement else { continue };
 
         let name = catalog.table(write.table()).name.as_str();
-        let mut tables = write.tables();
         match write.verb() {
             _ if is_trial => {}
             _ if write.is_upsert() => caller.audit_write(format_args!("UPSERT in {name}")),
             Verb::Insert => caller.audit_write(format_args!("INSERT in {name}")),
             _ => {
                 changed.insert(name);
-                tables.remove(&write.table());
             }
         }
-
-        if write.columns().is_some() {
-            tables.insert(write.table());
-        }
-        audit_reads(caller, catalog, tables);
     }
 
     (!changed.is_empty()).then(|| format!("UPDATE or DELETE in {}", Vec::from_iter(changed).join(", ")))

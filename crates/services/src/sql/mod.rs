@@ -343,7 +343,7 @@ async fn attempt(
         let outcome = match group {
             Group::Read(queries) => {
                 for plans in &queries {
-                    access::audit_reads(caller, &catalog, plans.indexed.tables());
+                    caller.audit_reads(&plans.indexed.personal_reads(&catalog));
                 }
                 read::run(job, queries, request.clone()).await
             }

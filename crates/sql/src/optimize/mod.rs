@@ -320,6 +320,10 @@ impl Optimizer<'_> {
 
     /// Attaches `conditions` to a scan and uses them to select its partition and access path.
     pub(crate) fn plan_scan(&self, scan: &mut Scan, conditions: Vec<Expr>) {
+        for condition in &conditions {
+            condition.add_slots(&mut scan.used);
+        }
+
         if let Some(view) = view_access(scan, &conditions) {
             scan.view = Some(Box::new(view));
             scan.conditions = conditions;

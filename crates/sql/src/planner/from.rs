@@ -490,6 +490,7 @@ impl<'a> Planner<'a> {
             view: None,
             early: Vec::new(),
             late: Vec::new(),
+            used: Default::default(),
         };
 
         (scan, fields)

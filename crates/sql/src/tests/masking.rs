@@ -1,6 +1,7 @@
 //! Tests that databases differing only in masked values return the same rows and errors in the same order.
 
 use super::Database;
+use crate::{Conventions, PlanContext, Script, plan};
 
 const LAYOUTS: [&str; 6] = [
     "PARTITION TABLE t ON COLUMN branch; CREATE INDEX i ON t (branch, card);",
@@ -55,6 +56,52 @@ fn row_order_does_not_depend_on_masked_values() {
                 first.run(&format!("SELECT {query} FROM t WHERE branch = 1"), &[]).unwrap()[1],
                 expected
             );
+        }
+    }
+}
+
+#[test]
+fn plans_report_the_personal_columns_that_they_use() {
+    let schema =
+        "CREATE TABLE t (id INTEGER NOT NULL PRIMARY KEY, card VARCHAR(9) PERSONAL, age INTEGER PERSONAL);
+        CREATE INDEX i ON t (card); CREATE TABLE u (id INTEGER, card VARCHAR(9));
+        CREATE VIEW stored AS SELECT card, COUNT(*) n FROM t GROUP BY card;
+        CREATE VIRTUAL VIEW computed AS SELECT * FROM t;";
+    let catalog = tollgate_schema::ddl::parse(schema).unwrap();
+    let reads = |text: &str, has_indexes, masks_personal| {
+        let conventions = Conventions::PostgreSql;
+        let script = Script::parse_as(text, conventions, &Default::default()).unwrap().unwrap();
+        let context = PlanContext { conventions, has_indexes, masks_personal, ..PlanContext::new(&catalog) };
+        plan(&script, &context).unwrap().statements[0].personal_reads(&catalog).to_string()
+    };
+
+    for (text, expected) in [
+        ("SELECT * FROM t", "T (AGE, CARD)"),
+        ("SELECT id FROM computed", ""),
+        ("SELECT card FROM computed", "T (CARD)"),
+        ("SELECT card FROM stored", "STORED (CARD)"),
+        ("SELECT id FROM t WHERE card = 'x'", "T (CARD)"),
+        ("SELECT id FROM t WHERE age > 3", "T (AGE)"),
+        ("SELECT id FROM t ORDER BY card LIMIT 1", "T (CARD)"),
+        ("SELECT sum(age) FROM t", "T (AGE)"),
+        ("SELECT count(*) FROM t GROUP BY age", "T (AGE)"),
+        ("SELECT count(*) FROM t", ""),
+        ("SELECT u.id FROM u JOIN t USING (card)", "T (CARD)"),
+        ("SELECT rank() OVER (ORDER BY age) FROM t", "T (AGE)"),
+        ("SELECT id FROM u WHERE card IN (SELECT card FROM t)", "T (CARD)"),
+        ("SELECT (SELECT 1 FROM u WHERE u.card = t.card) FROM t", "T (CARD)"),
+        ("WITH c AS (SELECT age FROM t) SELECT age FROM c UNION SELECT age FROM c", "T (AGE)"),
+        ("INSERT INTO u SELECT id, card FROM t", "T (CARD)"),
+        ("INSERT INTO t VALUES (1, 'x', 2)", ""),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET age = 1 WHERE t.card = 'x'", "T (CARD)"),
+        ("UPDATE t SET card = 'x' WHERE id = 1", ""),
+        ("UPDATE t SET id = age", "T (AGE)"),
+        ("UPDATE u SET card = t.card FROM t WHERE t.id = u.id", "T (CARD)"),
+        ("DELETE FROM t WHERE card = 'x' RETURNING age", "T (AGE, CARD)"),
+    ] {
+        for has_indexes in [true, false] {
+            assert_eq!(reads(text, has_indexes, false), expected, "{text}");
+            assert_eq!(reads(text, has_indexes, true), "", "{text}");
         }
     }
 }
