@@ -496,3 +496,12 @@ CREATE TABLE TOLLGATE_LAYOUTS (
   CONTENT        VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (ID)
 );
+
+-- The key from which tokens are derived, encrypted with the operator's token key. It has one row, and is
+-- stored in partition 0. It must stay in memory, so that no data file retains it after a rotation.
+CREATE TABLE TOLLGATE_DATA_KEY (
+  ID             INTEGER             NOT NULL,
+  FINGERPRINT    VARCHAR(16 BYTES)   NOT NULL,  -- identifies the token key
+  CIPHERTEXT     VARBINARY(256)      NOT NULL,
+  PRIMARY KEY (ID)
+);

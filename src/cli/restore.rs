@@ -4,7 +4,7 @@ use super::{
     backup::{Bar, Destination, NOTES},
     options,
     output::{counted, grouped, print_line, program},
-    time,
+    serve, time,
 };
 use anyhow::{Context, Result};
 use clap::Args;
@@ -12,8 +12,11 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_backup::{PointInTime, archive::Archive, repartition::Repartition, restore::Restorable, target};
+use tollgate_backup::{
+    PointInTime, archive::Archive, repartition::Repartition, restore::Restorable, rotation::Rotation, target,
+};
 use tollgate_config::Config;
+use tollgate_node::security::token_key::WrappingKey;
 use tollgate_sys::clock;
 
 /// Restore or verify a backup, optionally at a point in time
@@ -36,24 +39,43 @@ pub(super) struct Restore {
     /// If decisions with the same ID move to the same partition, keep one of them instead of failing
     #[arg(long, requires = "partitions")]
     drop_duplicate_ids: bool,
+    /// Rotate the token key to the one in this file
+    #[arg(long, value_name = "FILE", value_parser = options::path())]
+    #[arg(group = "new_key", requires = "data_dir", conflicts_with = "partitions")]
+    new_token_key_file: Option<PathBuf>,
+    /// Rotate the token key to the one that this shell command prints
+    #[arg(long, value_name = "COMMAND")]
+    #[arg(group = "new_key", requires = "data_dir", conflicts_with = "partitions")]
+    new_token_key_command: Option<String>,
+    /// Configuration file that names the current token key [default: `./tollgate.toml` if it exists]
+    #[arg(long, short, value_name = "FILE", value_parser = options::path(), requires = "new_key")]
+    config: Option<PathBuf>,
+    /// Give all numbers new tokens, so that they no longer match their history or list entries; the current
+    /// token key is not needed
+    #[arg(long, requires = "new_key")]
+    reset_tokens: bool,
 }
 
 impl Restore {
     pub(super) fn run(self) -> Result<ExitCode> {
         let until_us = self.until.as_deref().map(|text| time::parse(text, clock::wall_us())).transpose();
         let until_us = until_us.context("--until")?;
+        let rotation = self.rotation()?;
         let target = target::open_for_read(self.source.location(), &self.source.s3())?;
         let archive = Archive::open(&*target)?;
 
         let mut bar = Bar::default();
         let restorable = Restorable::verify(&archive, until_us, &mut bar)?;
         let partitions = self.partitions.unwrap_or(restorable.partitions());
-        let (written, warnings) = match &self.data_dir {
-            None => (None, Vec::new()),
-            Some(data_dir) if partitions == restorable.partitions() => {
+        let (written, warnings) = match (&self.data_dir, &rotation) {
+            (None, _) => (None, Vec::new()),
+            (Some(data_dir), Some(rotation)) => {
+                (Some((data_dir, restorable.write_rotated(data_dir, rotation, &mut bar)?)), Vec::new())
+            }
+            (Some(data_dir), None) if partitions == restorable.partitions() => {
                 (Some((data_dir, restorable.write(data_dir, &mut bar)?)), Vec::new())
             }
-            Some(data_dir) => {
+            (Some(data_dir), None) => {
                 let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
                 let (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
                 (Some((data_dir, contents)), warnings)
@@ -91,6 +113,10 @@ impl Restore {
                     ))?;
                 }
 
+                if let Some(rotation) = &rotation {
+                    print_rotation(rotation)?;
+                }
+
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
                 )?;
@@ -100,6 +126,42 @@ impl Restore {
 
         Ok(ExitCode::SUCCESS)
     }
+
+    /// Loads the current and the new token key as a server would, if a rotation is requested.
+    fn rotation(&self) -> Result<Option<Rotation>> {
+        let Some(data_dir) = &self.data_dir else { return Ok(None) };
+        if self.new_token_key_file.is_none() && self.new_token_key_command.is_none() {
+            return Ok(None);
+        }
+
+        let config = Config::load(serve::config_file(self.config.as_deref()))?;
+        let old = if self.reset_tokens { None } else { WrappingKey::load(&config)? };
+
+        let rotated = Config {
+            data_dir: data_dir.clone(),
+            token_key_file: self.new_token_key_file.clone().unwrap_or_default(),
+            token_key_command: self.new_token_key_command.clone().unwrap_or_default(),
+            ..config
+        };
+        let new = WrappingKey::load(&rotated).context("cannot load the new token key")?;
+        let new = new.context("--new-token-key-command is empty; specify a command that prints the key")?;
+        Ok(Some(Rotation { old, new, resets_tokens: self.reset_tokens }))
+    }
+}
+
+fn print_rotation(rotation: &Rotation) -> Result<()> {
+    let fingerprint = rotation.new.fingerprint();
+    print_line(&format!(
+        "rotated the token key: configure the key with fingerprint {fingerprint} on all nodes, and use a new \
+         backup location"
+    ))?;
+
+    if rotation.resets_tokens {
+        eprintln!(
+            "warning: stored tokens no longer match their numbers; load your lists again before serving"
+        );
+    }
+    Ok(())
 }
 
 fn start_advice(data_dir: &Path, partitions: u16) -> String {

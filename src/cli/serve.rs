@@ -52,6 +52,11 @@ pub(super) struct Serve {
 
 const DEFAULT_CONFIG_FILE: &str = "tollgate.toml";
 
+/// Returns the file that `--config` names, or else the default one if it exists.
+pub(super) fn config_file(option: Option<&Path>) -> Option<&Path> {
+    option.or(Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists()))
+}
+
 impl Serve {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         let config = self.config();
@@ -82,7 +87,7 @@ impl Serve {
     }
 
     fn file(&self) -> Option<&Path> {
-        self.config.as_deref().or(Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists()))
+        config_file(self.config.as_deref())
     }
 
     /// Returns the configuration. Options override the environment, which overrides the file.

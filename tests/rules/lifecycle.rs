@@ -261,19 +261,15 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
 
 #[test]
 fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
-    let keys = "four_eyes = false\ntoken_key_file = 'key'";
-    let shell = "printf %040d 1 >key; printf %040d 2 >other";
+    let keys = "four_eyes = false";
+    let shell = "printf %040d 1 >key";
     let analyst = Analyst::new();
     let mut cluster = Cluster::start(&Settings { keys, shell, ..Settings::default() });
     let leader = cluster.leader();
     let other = &mut cluster.nodes[(leader + 1) % 3];
 
     other.kill();
-    other.change_config("four_eyes = false", "four_eyes = true");
-    other.change_config("'key'", "'other'");
-    // Without a stored key fingerprint, the node cannot detect that the token key has changed, and accepts
-    // the new key.
-    fs::remove_file(other.data_directory().join("token-key-fingerprint")).unwrap();
+    other.change_config("four_eyes = false", "four_eyes = true\ntoken_key_file = 'key'");
     other.restart();
 
     let node = &cluster.nodes[leader];
@@ -292,7 +288,7 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
     };
     deploy("ann");
     let output = String::from_utf8(deploy("bob").stderr).unwrap();
-    assert!(output.contains(&format!("the leader's token_key_file: {};", (leader + 1) % 3)), "{output}");
+    assert!(output.contains(&format!("the leader's token key: {};", (leader + 1) % 3)), "{output}");
 }
 
 #[test]

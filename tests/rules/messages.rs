@@ -173,8 +173,6 @@ fn json_and_csv_are_tokenized_and_require_the_key() {
     assert!(read(&server, "past_lines.errors", 1)[0].payload().is_none());
     assert_only_tokens_are_stored(&mut server, &[PAN]);
 
-    // Stored packs require the key even if the data directory has lost the key fingerprint.
-    fs::remove_file(server.data_directory().join("token-key-fingerprint")).unwrap();
     server.change_config(KEY_LINE, "");
     server.spawn();
     assert!(!server.wait_for_exit().success() && server.log().contains("token_key_file"), "{}", server.log());
@@ -204,26 +202,4 @@ fn rollback_cannot_disable_tokenization() {
 
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
     assert_only_tokens_are_stored(&mut server, &[PAN]);
-}
-
-#[test]
-fn node_starts_only_with_its_original_token_key() {
-    const KEY_MISMATCH: &str = "does not match the key that this data directory was used with";
-
-    let mut server = start(&[]);
-    let original = token(&server, PAN);
-    server.kill();
-    fs::write(server.data_directory().with_file_name("other"), "another-key-that-is-long-enough-for-it")
-        .unwrap();
-
-    for (failures, line) in (1..).zip(["token_key_file = 'other'", "# no key"]) {
-        server.change_config(KEY_LINE, line);
-        server.spawn();
-        assert!(!server.wait_for_exit().success());
-        assert_eq!(server.log().matches(KEY_MISMATCH).count(), failures, "{}", server.log());
-        server.change_config(line, KEY_LINE);
-    }
-
-    server.restart();
-    assert_eq!(token(&server, PAN), original);
 }

@@ -1,5 +1,5 @@
 //! Authentication and authorization on every port, tested against server processes.
-//! docs/operations/security.md cites these tests as evidence for its guarantees.
+//! docs/operations/pci-dss.md cites these tests as evidence for its guarantees.
 
 mod api_keys;
 mod audit;
@@ -12,6 +12,7 @@ mod revocation;
 mod roles;
 mod sign_on;
 mod tls;
+mod token_keys;
 
 use crate::support::{
     Server, Settings, ad_hoc, kafka_client::KafkaClient, postgres_client::PostgresClient, security::*, wait,

@@ -117,6 +117,9 @@ pub enum Ineligibility {
     /// It cannot read some of its rows.
     #[error("its data is corrupt")]
     Corruption,
+    /// It cannot compute the tokens that the database uses.
+    #[error("its token key is wrong or missing")]
+    Key,
 }
 
 /// Checksums of the rows of one partition.

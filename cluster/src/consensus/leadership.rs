@@ -54,6 +54,7 @@ pub(super) struct LeadershipState {
     clock_skew_ticks: u64,
     is_drained: bool,
     is_low_on_space: bool,
+    lacks_key: bool,
     pub(super) has_clock_jumped: bool,
     next_handover_tick: u64,
     /// The member ID and term of the last known leader.
@@ -83,6 +84,8 @@ impl Consensus {
             Some(Ineligibility::Space)
         } else if self.storage.integrity != Integrity::Intact {
             Some(Ineligibility::Corruption)
+        } else if state.lacks_key {
+            Some(Ineligibility::Key)
         } else if self.exceeds_limit(Component::Log) {
             Some(Ineligibility::Disk)
         } else {
@@ -134,6 +137,11 @@ impl Consensus {
     /// Records whether this node would reject writes for lack of memory or disk space.
     pub fn set_low_on_space(&mut self, is_low: bool) {
         self.leadership.is_low_on_space = is_low;
+    }
+
+    /// Records that this node cannot serve without another token key. It still votes and replicates.
+    pub fn set_lacks_key(&mut self) {
+        self.leadership.lacks_key = true;
     }
 
     /// Returns a voter that can take over immediately: `requested` if given, otherwise the best candidate.
@@ -254,9 +262,11 @@ impl Consensus {
         let should_hand_over =
             self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
         let any_successor = || {
-            if self.has_failed_partition() {
+            if self.has_failed_partition() || self.leadership.lacks_key {
                 // This node cannot serve at all, so even a full or drained member is a better leader.
-                self.best_follower(|_, heartbeat| heartbeat.impediment != Some(Ineligibility::Clock))
+                self.best_follower(|_, heartbeat| {
+                    !matches!(heartbeat.impediment, Some(Ineligibility::Clock | Ineligibility::Key))
+                })
             } else if should_hand_over {
                 self.successor(None).ok()
             } else {

@@ -12,7 +12,7 @@
 //! - [`save`] takes a backup for the command. With [`continuous`], the node takes one every few seconds.
 //! - `timeline`: the points in time to which a log can be restored.
 //! - [`restore`] builds a data directory from a backup, and [`offline`] verifies it by running recovery.
-//! - [`repartition`] changes the partition count during a restore.
+//! - [`repartition`] changes the partition count during a restore, and [`rotation`] the token key.
 
 pub mod archive;
 pub mod continuous;
@@ -22,6 +22,7 @@ pub mod offline;
 pub mod protocol;
 pub mod repartition;
 pub mod restore;
+pub mod rotation;
 pub mod save;
 pub mod source;
 pub mod target;

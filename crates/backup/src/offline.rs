@@ -1,9 +1,10 @@
-//! Access to a data directory without a server: recovery, which verifies its integrity, and log creation.
+//! Access to a data directory without a server: recovery, which verifies its integrity, and the creation of
+//! snapshots and the log.
 
 use crate::target::make_directory;
 use anyhow::Result;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt,
     path::Path,
@@ -11,16 +12,23 @@ use std::{
 };
 use tollgate_cluster::{
     DatabaseId,
-    log::{self, LogConfig, LogWriter},
+    consensus::{FOUNDER, GROUP},
+    log::{self, GroupAppend, LogBatch, LogConfig, LogStart, LogWriter, Membership},
+    replica::Position,
 };
 use tollgate_disk::RealDisk;
-use tollgate_engine::partition::Partition;
+use tollgate_engine::partition::{Partition, PositionedSnapshot};
 use tollgate_node::runtime::{
-    directory, log_repair, recover::Recovery, recovery_progress::RecoveryProgress,
+    directory, log_repair,
+    recover::{NodeState, Recovery},
+    recovery_progress::RecoveryProgress,
     snapshot_files::SnapshotDirectory,
 };
-use tollgate_registry::schema_change::SchemaChange;
+use tollgate_registry::{schema_change::SchemaChange, stored_models};
+use tollgate_rules::{CompiledCatalog, tiering};
 use tollgate_schema::catalog::TableId;
+use tollgate_storage::Store;
+use tollgate_sys::clock;
 
 /// Row and table counts of a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,12 +67,54 @@ pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
 
 /// Recovers the partitions of a standalone node through the end of its log.
 pub(crate) fn recover(data_dir: &Path, partitions: u16) -> Result<Vec<Partition>> {
+    Ok(recover_state(data_dir, partitions)?.0.partitions)
+}
+
+/// Like [`recover`], but also returns the snapshot files and the position of the last log entry.
+pub(crate) fn recover_state(data_dir: &Path, partitions: u16) -> Result<(NodeState, Position)> {
     let snapshots = snapshots(data_dir);
     let recovery =
         Recovery { partitions, initial: Arc::default(), snapshots, progress: &RecoveryProgress::default() };
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
     let (_, log) = log_repair::open_log(&recovery.snapshots.disk, &data_dir.join("log"), &config, &recovery)?;
-    Ok(recovery.run(&log, log.last_index())?.partitions)
+
+    let index = log.last_index();
+    let term = log.term_of(index).unwrap_or(1);
+    Ok((recovery.run(&log, index)?, Position { index, term }))
+}
+
+/// Returns the tables that the server would move to disk, and those that already have rows there.
+pub(crate) fn tiered_tables(sources: &[&Store]) -> BTreeSet<TableId> {
+    let catalog = sources[0].catalog();
+    let _models = stored_models::load(sources[0]);
+    let mut tables = tiering::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
+    let ids = 0..catalog.tables.len() as TableId;
+    tables.extend(ids.filter(|id| sources.iter().any(|store| store.has_disk_rows(*id))));
+    tables
+}
+
+/// Writes the snapshot of a standalone node's partition.
+pub(crate) fn write_snapshot(
+    directory: &SnapshotDirectory,
+    partition: u16,
+    store: &Store,
+    position: Position,
+    timestamp_us: i64,
+) -> Result<()> {
+    let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
+    directory.write(view, Membership::from_voters(&[FOUNDER]), clock::wall_us(), &mut |_| Ok(()))?;
+    Ok(())
+}
+
+/// Creates an empty log that follows the snapshots at `position`, and restricts access to both.
+pub(crate) fn start_log(data_dir: &Path, Position { index, term }: Position) -> Result<()> {
+    let mut log = create_log(&data_dir.join("log"))?;
+    let start = LogStart { reset: true, index, term, members: Membership::from_voters(&[FOUNDER]) };
+    log.append(&LogBatch { groups: vec![GroupAppend::reset(GROUP, start)] })?;
+    log.sync()?;
+
+    restrict_to_owner(&data_dir.join("log"))?;
+    restrict_to_owner(&data_dir.join("snapshots"))
 }
 
 pub(crate) fn snapshots(data_dir: &Path) -> SnapshotDirectory {

@@ -9,6 +9,7 @@ use crate::{
     manifest::StoredFile,
     offline::{self, Contents},
     repartition::Repartition,
+    rotation::Rotation,
     target::{LOST_AND_FOUND, ensure_not_nested, make_directory},
     timeline::{Plan, Timeline, TimelineError},
 };
@@ -27,8 +28,8 @@ use tollgate_cluster::{
 use tollgate_disk::data_file_name;
 use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORED};
 
-/// The subdirectory that holds the backup's own partitions while their rows are redistributed.
-const STAGING: &str = "repartitioning";
+/// The subdirectory that holds the unchanged backup during a repartitioning or a key rotation.
+const STAGING: &str = "staging";
 
 /// A restore plan whose files have all been read and verified.
 pub struct Restorable<'a> {
@@ -99,6 +100,22 @@ impl<'a> Restorable<'a> {
         Ok((contents, warnings))
     }
 
+    /// Like [`Restorable::write`], but replaces the token key. Also fails if the old key is wrong.
+    pub fn write_rotated(
+        &self,
+        data_dir: &Path,
+        rotation: &Rotation,
+        progress: &mut dyn Progress,
+    ) -> Result<Contents> {
+        let staging = data_dir.join(STAGING);
+        Self::create_directory(data_dir, self.partitions(), || {
+            self.write_files(&staging, progress)?;
+            rotation.run(&staging, data_dir, self.partitions(), progress)?;
+            fs::remove_dir_all(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
+            self.write_identity(data_dir)
+        })
+    }
+
     fn create_directory(
         data_dir: &Path,
         partitions: u16,
@@ -151,8 +168,14 @@ impl<'a> Restorable<'a> {
         }
 
         self.write_log(&data_dir.join("log"), progress)?;
+        self.write_identity(data_dir)
+    }
+
+    /// Completes a data directory whose snapshots and log have been written.
+    fn write_identity(&self, data_dir: &Path) -> Result<()> {
         let backup = self.source.backup;
         create(&data_dir.join(RESTORED))?;
+        File::open(data_dir.join("snapshots"))?.sync_all()?;
         File::open(data_dir)?.sync_all()?;
 
         // Write the identity file last, so that a server cannot start on a partial restore.
@@ -161,7 +184,6 @@ impl<'a> Restorable<'a> {
             let mut new = create(&path)?;
             new.write_all(backup.identity.as_bytes())?;
             new.sync_all()?;
-            File::open(&snapshots)?.sync_all()?;
             File::open(data_dir)?.sync_all()
         };
 

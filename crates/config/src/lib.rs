@@ -91,9 +91,13 @@ pub struct Config {
     pub packs: Vec<PathBuf>,
     /// Whether a rule change on a running server requires a second user's approval.
     pub four_eyes: bool,
-    /// File that contains the tokenization key. Empty if tokenization is not used.
+    /// File that contains the token key. Empty if unused.
     #[serde(deserialize_with = "units::path")]
     pub token_key_file: PathBuf,
+    /// Shell command that prints the token key. Empty if unused.
+    pub token_key_command: String,
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub token_key_timeout_ms: u64,
     /// Partition count, fixed when the database is created.
     pub partitions: u16,
     /// Number of executor threads. 0 selects three quarters of the CPU cores, rounded up.
@@ -276,6 +280,8 @@ impl Default for Config {
             packs: Vec::new(),
             four_eyes: false,
             token_key_file: PathBuf::new(),
+            token_key_command: String::new(),
+            token_key_timeout_ms: 30_000,
             partitions: 4,
             executors: 0,
             network_threads: 0,
@@ -389,6 +395,11 @@ impl Config {
             ["data_dir"],
             !self.data_dir.as_os_str().is_empty(),
             "data_dir is empty; specify a directory"
+        );
+        require!(
+            ["token_key_file", "token_key_command"],
+            self.token_key_file.as_os_str().is_empty() || self.token_key_command.is_empty(),
+            "token_key_file and token_key_command are both set; remove one of them"
         );
         require!(
             ["limits.connections"],

@@ -5,7 +5,7 @@
 //! - [`calls`] admits calls and routes them to executors.
 //! - [`runtime`] runs the executor, log and snapshot threads, and recovers the data directory.
 //! - [`peers`] connects the nodes of a cluster.
-//! - [`settings`] converts the configuration, and loads the packs and the key that it names.
+//! - [`settings`] converts the configuration, and loads the packs that it names.
 //! - [`traces`] exports OpenTelemetry spans.
 
 pub mod calls;

@@ -20,8 +20,8 @@ use tollgate_node::{
         clock_monitor::ClockMonitor, disk_tier::DiskTier, executors::Executors, replication::Replication,
         snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
     },
-    security::{Origin, Security},
-    settings::{self, replicated::ReplicatedConfig},
+    security::{Origin, Security, token_key::WrappingKey},
+    settings::replicated::ReplicatedConfig,
     traces::Tracer,
 };
 use tollgate_registry::SharedRegistry;
@@ -57,6 +57,8 @@ pub(super) struct Core {
     pub(super) schema_changes: Arc<SchemaChanges>,
     pub(super) snapshots: SnapshotTrigger,
     pub(super) memory_pool: MemoryPool,
+    /// The configured token key, which decrypts the data key.
+    pub(super) token_key: Option<WrappingKey>,
 }
 
 impl Core {
@@ -73,8 +75,7 @@ impl Core {
         let ring = Arc::new(Ring::new(config.partitions));
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
-        let router =
-            Arc::new(CallRouter::new(registry, ring, executors.clone(), settings::token_key(&config)?));
+        let router = Arc::new(CallRouter::new(registry, ring, executors.clone()));
 
         let memory_max = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
         if memory_max > 0 {
@@ -112,6 +113,7 @@ impl Core {
             schema_changes,
             snapshots,
             memory_pool,
+            token_key: None,
         })
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{
     components::{Core, Services},
-    contexts,
+    contexts, token_key,
 };
 use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
@@ -155,6 +155,8 @@ impl LeaderTasks {
                 core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
+
+        token_key::activate(core).await?;
 
         // Schema files can also break stored procedures that they do not declare. The others remain usable.
         for error in core.router.registry().planning_errors() {

@@ -10,6 +10,7 @@ mod leader;
 mod net;
 mod security;
 mod tasks;
+mod token_key;
 
 use anyhow::{Context, Result};
 use components::{Core, Services};
@@ -70,6 +71,7 @@ use tollgate_node::{
         thread::{join, spawn},
         watchdog::WatchdogThread,
     },
+    security::token_key::WrappingKey,
     settings,
 };
 use tollgate_registry::{Registry, SharedRegistry};
@@ -124,15 +126,14 @@ impl Node {
 
         config.check_cluster()?;
         check_features(&config)?;
-        let token_key = settings::token_key(&config)?;
-        tokens::check(&registry.decision_policies(), token_key.as_ref())?;
+        let token_key = WrappingKey::load(&config)?;
+        tokens::check(&registry.decision_policies(), token_key.is_some())?;
         configure_process(&config);
 
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
             directory.record_compiled_schemas(&registry)?;
         }
-        directory.pin_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
 
         // Existing data may contain users, so assume for now that it does. The check is repeated after
         // recovery, when the users are known.
@@ -165,7 +166,7 @@ impl Node {
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
         let (core, services, threads) =
-            Threads::start(config, &registry, &directory, data, addresses, peers)?;
+            Threads::start(config, &registry, &directory, data, token_key, addresses, peers)?;
 
         let leader_tasks = LeaderTasks::new(core.clone(), &services);
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
@@ -181,9 +182,6 @@ impl Node {
                 wait_for_leadership(&core).await?;
                 leader_tasks.begin(None).await
             })?;
-
-            // The database may contain deployed packs that are not in the configuration.
-            tokens::check(&core.router.registry().decision_policies(), core.router.token_key())?;
         } else if directory.member.is_none() {
             tracing::warn!(
                 "this node has existing data and is running standalone; run `tollgate cluster init` so \
@@ -443,6 +441,7 @@ impl Threads {
         registry: &Registry,
         directory: &DataDirectory,
         data: NodeData,
+        token_key: Option<WrappingKey>,
         addresses: Addresses,
         peers: Option<(TcpSocket, mpsc::Sender<IncomingRelay>)>,
     ) -> Result<(Arc<Core>, Arc<Services>, Threads)> {
@@ -477,11 +476,20 @@ impl Threads {
         let trigger = SnapshotTrigger(to_snapshots.clone());
         let mut core =
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
+        core.token_key = token_key;
+        token_key::check(&core, partitions[0].store())?;
 
         let config = core.config.clone();
         let board = core.board.clone();
         if let Some((socket, _)) = &peers {
-            let profile = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
+            let profile = Profile::new(
+                member,
+                &config,
+                registry,
+                core.token_key.as_ref(),
+                addresses,
+                socket.local_addr()?,
+            );
             let cluster = Cluster::new(
                 profile,
                 directory.member.as_ref(),

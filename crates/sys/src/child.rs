@@ -1,12 +1,82 @@
-//! Child processes that can be paused and do not outlive their parent.
+//! Child processes that can be paused or timed out, and do not outlive their parent.
 
 #![allow(unsafe_code, reason = "the standard library can only send SIGKILL")]
 
+use crate::clock;
 use std::{
-    io,
+    io::{self, Read},
     os::unix::process::CommandExt,
-    process::{Child, Command},
+    process::{Child, Command, ExitStatus, Stdio},
+    sync::mpsc::{self, Receiver},
+    thread,
+    time::Duration,
 };
+
+/// The number of bytes that [`output_within`] retains of each output stream.
+const OUTPUT_BYTES_MAX: u64 = 64 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time to wait for the end of standard error, which a daemon that the command started can hold open.
+const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The result of [`output_within`].
+pub struct Output {
+    /// `None` if the command was killed at its timeout.
+    pub status: Option<ExitStatus>,
+    pub stdout: Vec<u8>,
+    pub stderr: Vec<u8>,
+}
+
+/// Runs a command without input. If it has not exited and closed its standard output within `timeout`, kills
+/// it and the processes that it started.
+///
+/// # Errors
+///
+/// Fails if the command cannot be started.
+pub fn output_within(command: &mut Command, timeout: Duration) -> io::Result<Output> {
+    let started = clock::now();
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = ChildProcess::start(command)?;
+    let stdout_reader = read_in_background(child.0.stdout.take().expect("the output is piped"))?;
+    let stderr_reader = read_in_background(child.0.stderr.take().expect("the output is piped"))?;
+
+    let mut stdout = stdout_reader.recv_timeout(timeout).ok();
+    let mut status = None;
+    while stdout.is_some() && clock::now() - started < timeout {
+        status = child.0.try_wait()?;
+        if status.is_some() {
+            break;
+        }
+
+        // The standard library cannot wait for a process with a timeout.
+        thread::park_timeout(POLL_INTERVAL);
+    }
+
+    if status.is_none() {
+        // SAFETY: `kill` takes no pointers. The child has not been reaped, so its group ID has not been
+        // reused.
+        unsafe { libc::kill(-(child.0.id() as libc::pid_t), libc::SIGKILL) };
+        stdout = stdout.or_else(|| stdout_reader.recv_timeout(STDERR_TIMEOUT).ok());
+    }
+
+    let stderr = stderr_reader.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
+    Ok(Output { status, stdout: stdout.unwrap_or_default(), stderr })
+}
+
+/// Reads a pipe to its end on a new thread, and sends the start of its content unless reading fails.
+fn read_in_background(mut pipe: impl Read + Send + 'static) -> io::Result<Receiver<Vec<u8>>> {
+    let (sender, receiver) = mpsc::channel();
+    thread::Builder::new().name("child-output".to_string()).spawn(move || -> io::Result<()> {
+        let mut content = Vec::new();
+        pipe.by_ref().take(OUTPUT_BYTES_MAX).read_to_end(&mut content)?;
+        io::copy(&mut pipe, &mut io::sink())?;
+
+        // The caller may have timed out.
+        let _ = sender.send(content);
+        Ok(())
+    })?;
+
+    Ok(receiver)
+}
 
 /// A child process that is killed on drop. It has its own process group, so Ctrl-C does not reach it.
 pub struct ChildProcess(Child);

@@ -8,12 +8,14 @@
 //! - [`registry`]: the schema registry's change log.
 //! - [`task_times`]: the schedule state of tasks.
 //! - [`accounts`] and [`audit`]: users, roles and the audit log.
+//! - [`data_key`]: the encrypted key from which tokens are derived.
 //!
 //! System procedures run like any other procedure, so they respond only after the data that they read or
 //! wrote is committed. They are declared with the `system_call!` macro.
 
 pub mod accounts;
 pub mod audit;
+pub mod data_key;
 pub mod exports;
 pub mod groups;
 pub mod logs;
@@ -40,6 +42,7 @@ pub fn procedures() -> Vec<Procedure> {
         accounts::procedures(),
         audit::procedures(),
         task_times::procedures(),
+        data_key::procedures(),
     ];
 
     all.into_iter().flatten().collect()

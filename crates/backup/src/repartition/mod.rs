@@ -18,15 +18,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
-use tollgate_cluster::{
-    consensus::{FOUNDER, GROUP},
-    log::{GroupAppend, LogBatch, LogStart, Membership},
-    replica::{FOUNDING_INDEX, Position},
-};
-use tollgate_engine::partition::{Partition, PositionedSnapshot};
+use tollgate_cluster::replica::{FOUNDING_INDEX, Position};
+use tollgate_engine::partition::Partition;
 use tollgate_procedures::builtin::tables::{TollgateGroupsRef, TollgateSessionsRef};
-use tollgate_registry::stored_models;
-use tollgate_rules::{CompiledCatalog, tiering};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     derived::{BACKFILLS, PENDING_DEPLOYMENTS},
@@ -39,7 +33,6 @@ use tollgate_storage::{
     Store, WriteError, dynamic,
     tier::{Direction, DiskError},
 };
-use tollgate_sys::clock;
 
 /// The total size of newly copied rows at which the largest partition moves its share to disk.
 const BUFFER_BYTES: usize = 32 << 20;
@@ -68,28 +61,18 @@ impl Repartition {
         make_directory(&data_dir.join("snapshots"))?;
         let directory = offline::snapshots(data_dir);
         let sources: Vec<_> = old.iter().map(Partition::store).collect();
-        directory.tier.select(tiered_tables(&sources), 0);
+        directory.tier.select(offline::tiered_tables(&sources), 0);
 
         let spill = |partition, store: &mut Store| directory.tier.spill(partition, store);
         let (stores, warnings) = DiskError::catch(|| self.redistribute(&sources, &spill, progress))??;
 
         let timestamp_us = old.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
-        let index = FOUNDING_INDEX + 1;
-        let term = 1;
-        let members = Membership::from_voters(&[FOUNDER]);
+        let position = Position { index: FOUNDING_INDEX + 1, term: 1 };
         for (partition, store) in (0..).zip(stores) {
-            let position = Position { index, term };
-            let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
-            directory.write(view, members.clone(), clock::wall_us(), &mut |_| Ok(()))?;
+            offline::write_snapshot(&directory, partition, &store, position, timestamp_us)?;
         }
 
-        let mut log = offline::create_log(&data_dir.join("log"))?;
-        let start = LogStart { reset: true, index, term, members };
-        log.append(&LogBatch { groups: vec![GroupAppend::reset(GROUP, start)] })?;
-        log.sync()?;
-
-        offline::restrict_to_owner(&data_dir.join("log"))?;
-        offline::restrict_to_owner(&data_dir.join("snapshots"))?;
+        offline::start_log(data_dir, position)?;
         Ok(warnings)
     }
 
@@ -127,16 +110,6 @@ impl Repartition {
         let warnings = mover.warnings.iter().map(|(what, count)| format!("{what}: {count}"));
         Ok((mover.targets, warnings.collect()))
     }
-}
-
-/// Returns the tables that the server would move to disk, and those that already have rows there.
-fn tiered_tables(sources: &[&Store]) -> BTreeSet<TableId> {
-    let catalog = sources[0].catalog();
-    let _models = stored_models::load(sources[0]);
-    let mut tables = tiering::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
-    let ids = 0..catalog.tables.len() as TableId;
-    tables.extend(ids.filter(|id| sources.iter().any(|store| store.has_disk_rows(*id))));
-    tables
 }
 
 /// The state of a redistribution. *Sources* are the old partitions, and *targets* are the new ones.
@@ -198,6 +171,7 @@ impl Mover<'_> {
             | "TOLLGATE_FORMER_ENTRIES"
             | "TOLLGATE_RUNS"
             | "TOLLGATE_ACCOUNTS"
+            | "TOLLGATE_DATA_KEY"
             | "TOLLGATE_WEBHOOKS"
             | "TOLLGATE_DELIVERIES"
             | "TOLLGATE_MODELS"

@@ -12,7 +12,7 @@ use crate::runtime::{
 };
 use parking_lot::RwLock;
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 use tokio::sync::Semaphore;
@@ -82,21 +82,12 @@ pub struct CallRouter {
     paused: AtomicBool,
     stopping: AtomicBool,
     round_robin: AtomicUsize,
-    token_key: Option<TokenKey>,
+    token_key: OnceLock<TokenKey>,
     misspelling_logs: RwLock<std::collections::BTreeMap<String, ThrottledLog>>,
 }
 
 impl CallRouter {
-    pub fn new(
-        registry: Arc<SharedRegistry>,
-        ring: Arc<Ring>,
-        executors: Executors,
-        token_key: Option<TokenKey>,
-    ) -> CallRouter {
-        if let Some(key) = &token_key {
-            registry.get().set_token_key(key);
-        }
-
+    pub fn new(registry: Arc<SharedRegistry>, ring: Arc<Ring>, executors: Executors) -> CallRouter {
         CallRouter {
             registry,
             ring,
@@ -107,7 +98,7 @@ impl CallRouter {
             paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             round_robin: AtomicUsize::new(0),
-            token_key,
+            token_key: OnceLock::new(),
             misspelling_logs: RwLock::default(),
         }
     }
@@ -218,8 +209,14 @@ impl CallRouter {
         self.stopping.load(Ordering::Relaxed)
     }
 
+    /// Returns the database's data key. A leader has it before it serves, if its token key is the right one.
     pub fn token_key(&self) -> Option<&TokenKey> {
-        self.token_key.as_ref()
+        self.token_key.get()
+    }
+
+    /// Sets the data key, which must be committed, because later calls have no effect.
+    pub fn set_token_key(&self, key: TokenKey) {
+        self.registry.get().set_token_key(self.token_key.get_or_init(|| key));
     }
 
     /// Logs that an event had a misspelled field. The rate is limited for each policy.

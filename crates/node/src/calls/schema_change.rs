@@ -72,7 +72,7 @@ pub trait SchemaDependent: Send + Sync {
 /// Rejects packs with token fields unless the router has the matching token key.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> anyhow::Result<()> {
-        Ok(tokens::check(&registry.decision_policies(), self.token_key())?)
+        Ok(tokens::check(&registry.decision_policies(), self.token_key().is_some())?)
     }
 
     fn on_schema_change(&self, _: &Registry) {}

@@ -162,7 +162,7 @@ impl<'a> SystemCalls<'a> {
     }
 
     /// Appends `call`, runs the batch, and returns the result of that call.
-    pub(crate) async fn run_with<C: SystemCall>(
+    pub async fn run_with<C: SystemCall>(
         mut self,
         partition: Option<PartitionId>,
         call: C,

@@ -9,7 +9,10 @@ use super::{
     profile::DataSettings,
     roster::Roster,
 };
-use crate::runtime::directory::{self, MemberIdentity};
+use crate::{
+    runtime::directory::{self, MemberIdentity},
+    security::token_key::WrappingKey,
+};
 use anyhow::{Result, bail, ensure};
 use std::time::Duration;
 use tollgate_cluster::consensus::FOUNDER;
@@ -154,8 +157,9 @@ pub fn wait_for_cluster(
                 );
             }
             Some(seed) => {
-                let matches =
-                    |registry| DataSettings::new(config, registry).has_same_schemas(&seed.profile.settings);
+                let matches = |registry| {
+                    DataSettings::new(config, registry, None).has_same_schemas(&seed.profile.settings)
+                };
                 let index = candidates.iter().position(matches).unwrap_or(0);
                 join(config, &candidates[index], seed)?;
                 return Ok(Some(index));
@@ -182,7 +186,9 @@ pub fn wait_for_cluster(
 }
 
 fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()> {
-    let differences = DataSettings::new(config, registry).differences(&seed.profile.settings);
+    let token_key = WrappingKey::load(config)?;
+    let differences =
+        DataSettings::new(config, registry, token_key.as_ref()).differences(&seed.profile.settings);
     ensure!(
         differences.is_empty(),
         "cannot join the cluster: this node differs from {} in {}; use the same binary and configuration",

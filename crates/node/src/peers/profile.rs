@@ -2,6 +2,7 @@
 
 use crate::{
     ports::listeners::Addresses,
+    security::token_key::WrappingKey,
     settings::{self, replicated::DataConfig},
 };
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ use tollgate_sys::clock;
 
 /// Incremented by each release that writes log entries the previous release cannot read. See
 /// `docs/operations/upgrade.md`.
-const CLUSTER_VERSION: u32 = 12;
+const CLUSTER_VERSION: u32 = 13;
 
 /// A node's advertised metadata, fixed for the lifetime of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +63,7 @@ impl Profile {
         member: u64,
         config: &Config,
         registry: &Registry,
+        token_key: Option<&WrappingKey>,
         ports: Addresses,
         peers: SocketAddr,
     ) -> Profile {
@@ -84,7 +86,7 @@ impl Profile {
             http: endpoint(ports.http),
             kafka: endpoint(ports.kafka),
             kafka_advertised: advertised.unwrap_or_else(|| endpoint(ports.kafka)),
-            settings: DataSettings::new(config, registry),
+            settings: DataSettings::new(config, registry, token_key),
             schemas_edition: 0,
             schemas_given_us: 0,
             config_checksum: DataConfig::from_config(config).checksum(),
@@ -102,10 +104,10 @@ pub struct DataSettings {
 
 const SCHEMAS: &str = "schema and packs";
 pub(super) const FOUR_EYES: &str = "four_eyes";
-pub(super) const TOKEN_KEY: &str = "token_key_file";
+pub(super) const TOKEN_KEY: &str = "token key";
 
 impl DataSettings {
-    pub fn new(config: &Config, registry: &Registry) -> DataSettings {
+    pub fn new(config: &Config, registry: &Registry, token_key: Option<&WrappingKey>) -> DataSettings {
         let exports = config.export.iter().map(|export| {
             let tables = export.is_lake().then_some((&export.tables, export.tables_every_ms));
             (
@@ -120,12 +122,11 @@ impl DataSettings {
         });
 
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
-        let token_key = settings::token_key(config).ok().flatten().map(|key| key.fingerprint());
         let parts = [
             ("partitions", config.partitions.to_string()),
             (SCHEMAS, ddl::render(registry.declared())),
             (FOUR_EYES, config.four_eyes.to_string()),
-            (TOKEN_KEY, token_key.unwrap_or_default()),
+            (TOKEN_KEY, token_key.map_or("", WrappingKey::fingerprint).to_string()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("limits.webhook_backlog_rows", config.limits.webhook_backlog_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),

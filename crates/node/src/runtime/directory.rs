@@ -199,7 +199,6 @@ fn creation_time(file: &File) -> io::Result<Vec<u8>> {
 }
 
 const IDENTITY: &str = "identity.toml";
-const TOKEN_KEY_FINGERPRINT: &str = "token-key-fingerprint";
 
 /// An open, exclusively locked data directory.
 pub struct DataDirectory {
@@ -255,29 +254,6 @@ fn is_unused(path: &Path) -> Result<bool> {
 }
 
 impl DataDirectory {
-    /// Records the fingerprint of the first token key and verifies it on later starts. A different key would
-    /// produce different tokens, so no card would match its history or any list.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a fingerprint is recorded and `fingerprint` differs from it or is `None`.
-    pub fn pin_token_key(&self, fingerprint: Option<&str>) -> Result<()> {
-        let path = self.path.join(TOKEN_KEY_FINGERPRINT);
-        let name = || path.display().to_string();
-        if !path.try_exists().with_context(name)? {
-            let Some(first) = fingerprint else { return Ok(()) };
-            return write(&self.path, &path, first).with_context(name);
-        }
-
-        ensure!(
-            Some(fs::read_to_string(&path).with_context(name)?.trim()) == fingerprint,
-            "token_key_file does not match the key that this data directory was used with; restore the \
-             original key, or remove {} if the existing tokens are no longer needed",
-            path.display()
-        );
-        Ok(())
-    }
-
     /// Opens and locks the directory. Creates it only if `create_data_dir` is set.
     ///
     /// # Errors

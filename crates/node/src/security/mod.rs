@@ -10,6 +10,7 @@
 //! - [`sasl`]: password authentication exchanges.
 //! - [`oidc`] and [`token`]: single sign-on.
 //! - [`audit`] and `backlog` store audit events as rows.
+//! - [`token_key`]: the keys for tokenizing card numbers.
 //!
 //! Role privileges are defined in `tollgate_registry::privileges`. This module runs on the network threads
 //! and is independent of client protocols.
@@ -25,6 +26,7 @@ pub mod oidc;
 pub mod sasl;
 pub mod subject;
 pub mod token;
+pub mod token_key;
 pub mod verifier;
 
 pub use audit::Origin;

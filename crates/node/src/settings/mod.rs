@@ -4,11 +4,8 @@
 pub mod packs;
 pub mod replicated;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use std::fs;
 use tollgate_config::Config;
 use tollgate_engine::expiry::{ExportRetention, Retention};
-use tollgate_rules::formats::tokens::TokenKey;
 
 const HOUR_US: i64 = 3_600_000_000;
 
@@ -28,29 +25,6 @@ pub fn retention(config: &Config) -> Retention {
     let webhook_backlog_rows = limit(config.limits.webhook_backlog_rows);
     let sessions_us = i64::from(config.sessions.keep_hours) * HOUR_US;
     Retention { stream_rows, sessions_us, exports, webhook_backlog_rows }
-}
-
-/// Reads the tokenization key. Returns `None` if no key file is configured.
-///
-/// # Errors
-///
-/// Fails if the file is unreadable, is inside `data_dir` or does not contain a valid key.
-pub fn token_key(config: &Config) -> Result<Option<TokenKey>> {
-    if config.token_key_file.as_os_str().is_empty() {
-        return Ok(None);
-    }
-
-    let prefix = format!("token_key_file: {}", config.token_key_file.display());
-    let unreadable = || format!("{prefix} could not be read");
-    let file = config.token_key_file.canonicalize().with_context(unreadable)?;
-    ensure!(file.is_file(), "{prefix} is not a regular file");
-    ensure!(
-        !config.data_dir.canonicalize().is_ok_and(|data| file.starts_with(data)),
-        "{prefix} is inside data_dir, so any copy of the data would include the key; move it elsewhere"
-    );
-
-    let key = TokenKey::new(&fs::read(file).with_context(unreadable)?);
-    key.map(Some).map_err(|reason| anyhow!("{prefix}: {reason}"))
 }
 
 #[cfg(test)]

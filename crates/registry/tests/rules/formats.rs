@@ -345,7 +345,7 @@ fn invalid_format_and_token_settings_are_rejected() {
 
     let mut pack = pack("bank");
     assert!(
-        tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), None)
+        tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), false)
             .unwrap_err()
             .to_string()
             .contains(tokens::NO_KEY)
@@ -355,10 +355,7 @@ fn invalid_format_and_token_settings_are_rejected() {
                   entities.card = 'pan'\notherwise.action = 'PASS'";
     pack.files.push(("second.toml".to_string(), second.to_string()));
 
-    let result = tokens::check(
-        &Registry::new().pack(&pack).unwrap().decision_policies(),
-        Some(&TokenKey::for_test_cases()),
-    );
+    let result = tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), true);
     assert!(result.unwrap_err().to_string().contains("second of pack bank would store it in plaintext"));
 
     let [found] = &check_pack(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };

@@ -31,9 +31,10 @@ pub const INVALID_NUMBER: &str =
     "must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )";
 
 /// The error for an operation that needs a token key when none is configured.
-pub const NO_KEY: &str = "no token key is configured; set token_key_file in the server configuration";
+pub const NO_KEY: &str = "no token key is configured; set token_key_file or token_key_command on the server";
 
-/// The secret key for tokenization. It does not implement `Debug`, so it cannot be logged.
+/// The database's data key, from which tokens are derived. It does not implement `Debug`, so it cannot be
+/// logged.
 #[derive(Clone)]
 pub struct TokenKey(hmac::Key);
 
@@ -87,12 +88,6 @@ impl TokenKey {
         let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
         (is_number || is_composite).then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
-    }
-
-    /// Returns a hash that identifies the key without revealing it.
-    pub fn fingerprint(&self) -> String {
-        // The empty string is not a valid number, so the fingerprint is not the digest of any token.
-        self.digest("")
     }
 
     fn digest(&self, text: &str) -> String {
@@ -219,11 +214,9 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
 ///
 /// Returns an error if a required key is missing, or if one policy would store in plaintext a column that
 /// another tokenizes.
-pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), TokenError> {
+pub fn check(policies: &Policies, has_key: bool) -> Result<(), TokenError> {
     for policy in policies.iter() {
-        if key.is_none()
-            && let Some(value) = policy.event.tokens.first()
-        {
+        if !has_key && let Some(value) = policy.event.tokens.first() {
             return Err(TokenError::MissingKey(token_description(policy, *value)));
         }
         if let Some(conflict) = plaintext_conflict(policy, policies) {

@@ -334,10 +334,9 @@ impl DeployRequest {
 
             if !mismatched_nodes.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens())
             {
-                // If one of these nodes became the leader, its tokens would not match existing history or
-                // list entries.
+                // These nodes could no longer take over from the leader.
                 return Err(SchemaRejection::User(format!(
-                    "the pack uses tokens, but these nodes do not have the leader's token_key_file: {}; \
+                    "the pack uses tokens, but these nodes do not have the leader's token key: {}; \
                      configure the same key on all nodes first",
                     mismatched_nodes.join(", ")
                 )));
