@@ -74,9 +74,9 @@ fn pci_dss_table_references_existing_tests() {
     let tests = tests(&sources);
     let document = sources
         .iter()
-        .find(|source| source.path == "docs/operations/security.md")
+        .find(|source| source.path == "docs/operations/pci-dss.md")
         .expect("the document exists");
-    let rows = document.text.split_once("\n## PCI DSS 4\n").expect("the section exists").1.lines();
+    let rows = document.text.lines();
     let named: Vec<&str> = rows
         .filter_map(|row| row.rsplit('|').nth(1))
         .flat_map(|cell| cell.split('`').skip(1).step_by(2))
