@@ -50,13 +50,14 @@ fn block_stolen_card(server: &Server) {
     server.post_ok("/api/v1/lists/stolen", &json!({ "put": [{ "entry": STOLEN }] }));
 }
 
-/// Checks that the server does not start with `line` in place of `configured`, and returns its last log line.
+/// Checks that the server does not start with `line` in place of `configured`, and returns what it logged.
 fn refusal(server: &mut Server, configured: &str, line: &str) -> String {
+    let logged_bytes = server.log().len();
     server.change_config(configured, line);
     server.spawn();
     assert!(!server.wait_for_exit().success());
     server.change_config(line, configured);
-    server.log().lines().last().unwrap().to_string()
+    server.log().split_off(logged_bytes)
 }
 
 /// Backs up a database with two payments of the stolen card: one on disk and one in the log. Also returns

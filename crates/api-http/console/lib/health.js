@@ -15,7 +15,7 @@ const IMPEDIMENTS = {
   space: ["is low on memory or disk space", "Free up space. It cannot be the leader until then."],
   drain: ["is drained", "Stop it, or restart it to return it to service."],
   corruption: ["has corrupt data", "Check its disk. It repairs itself from another node."],
-  key: ["has a wrong or missing token key", "Restart it with the right key. It cannot be the leader until then."],
+  key: ["has a wrong or missing token key", "It cannot be the leader. Restart it with the right key."],
 };
 
 export const isMember = ({ role }) => ["leader", "follower", "learner"].includes(role);
