@@ -10,7 +10,7 @@ use crate::{
 use tollgate_schema::plpgsql::ParameterMode;
 use tollgate_sql::{
     Datum, Function, SqlError, Verb,
-    budget::{STEPS_PER_ROW, check_array},
+    budget::STEPS_PER_ROW,
     embedded::{Prepared, Variables},
     postgres::{self, Coercion},
 };
@@ -145,6 +145,7 @@ impl<H: Host> Machine<'_, '_, H> {
                     self.variables.set(slot, Datum::Null)?;
                 }
             }
+            Action::Assign(target, value) if self.append_in_place(target, value)? => {}
             Action::Assign(target, value) => {
                 let datum = self.value(value)?;
                 self.assign(target, datum)?;
@@ -439,19 +440,21 @@ impl<H: Host> Machine<'_, '_, H> {
 
         let mut element = self.value(value)?;
         self.convert(array, &mut element)?;
-        let mut elements = self.variables.get(array.slot).elements().to_vec();
-        if index < 1 || elements.is_empty() && index > 1 {
+        if index < 1 || self.variables.get(array.slot).elements().is_empty() && index > 1 {
             return fail("0A000", format!("an array cannot start at subscript {index}; start at 1"));
         }
 
-        let length = elements.len().max(index as usize);
-        check_array(length * size_of::<Datum>())?;
-        elements.resize(length, Datum::Null);
-        elements[index as usize - 1] = element;
+        Ok(self.variables.set_element(array.slot, index as usize - 1, element)?)
+    }
 
-        let datum = Datum::Array(elements.into());
-        check_array(datum.bytes())?;
-        Ok(self.variables.set(array.slot, datum)?)
+    /// Performs an assignment if it only appends an element to its target, and returns whether it did.
+    #[inline]
+    fn append_in_place(&mut self, target: &Target, value: &Value) -> Result<bool> {
+        let Source::Simple(expression) = &value.source else { return Ok(false) };
+        let is_plain = value.casts.is_empty() && target.casts.is_empty() && target.modifier.is_none();
+
+        self.check(&value.guards)?;
+        Ok(is_plain && self.variables.append_in_place(target.slot, expression)?)
     }
 
     /// Returns the text output of a value, or `None` for NULL.

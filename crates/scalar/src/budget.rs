@@ -269,7 +269,7 @@ fn is_only_reference(datum: &Datum) -> bool {
         // 2.
         Datum::Text(text) => Arc::strong_count(&Arc::<str>::from(text.clone())) == 2,
         Datum::Binary(bytes) => Arc::strong_count(bytes) == 1,
-        Datum::Array(elements) => Arc::strong_count(elements) == 1,
+        Datum::Array(elements) => !elements.is_shared(),
         Datum::Jsonb(json) => !json.is_shared(),
         _ => false,
     }

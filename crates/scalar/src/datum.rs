@@ -1,7 +1,7 @@
 //! `Datum`, the runtime representation of SQL values. It is cheap to clone. Unlike a column value, it has a
 //! single integer width and can also be a boolean, an interval or an array.
 
-use crate::Numeric;
+use crate::{Array, Numeric};
 use smol_str::SmolStr;
 use std::{
     cmp::Ordering,
@@ -33,7 +33,7 @@ pub enum Datum {
     Text(SmolStr),
     Binary(Arc<[u8]>),
     /// A one-dimensional array.
-    Array(Arc<[Datum]>),
+    Array(Array),
     Jsonb(crate::postgres::json::Jsonb),
 }
 
@@ -171,18 +171,12 @@ impl Datum {
     /// Returns the approximate memory size in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
-        // Direct recursion would prevent inlining.
-        #[inline(never)]
-        fn array_bytes(elements: &[Datum]) -> usize {
-            bytes_of(elements)
-        }
-
         size_of::<Datum>()
             + match self {
                 Datum::Text(text) if text.is_heap_allocated() => text.len(),
                 Datum::Binary(bytes) => bytes.len(),
                 Datum::Decimal(number) => number.extra_bytes(),
-                Datum::Array(elements) => array_bytes(elements),
+                Datum::Array(elements) => elements.bytes(),
                 Datum::Jsonb(json) => json.heap_bytes(),
                 _ => 0,
             }

@@ -2,6 +2,7 @@
 //!
 //! This is the part of SQL evaluation that needs no plan and no table. It performs no I/O and reads no clock.
 
+mod array;
 pub mod budget;
 pub mod cast;
 pub mod datum;
@@ -14,6 +15,7 @@ pub mod postgres;
 mod random;
 mod types;
 
+pub use array::Array;
 pub use budget::{PlanBudget, Usage};
 pub use cast::cast;
 pub use datum::{Datum, Interval};

@@ -3,14 +3,16 @@
 use crate::{
     ChangeSize, Column, Datum, Environment, PartitionScope, Partitions, PlanBudget, Random, SqlType,
     Statement, Usage,
-    budget::Budget,
+    budget::{Budget, check_array},
     error::Result,
     execute::{Context, Flow, Frame, scan::partition_of},
     expression::{Expr, Slot},
+    functions::Pattern,
     plan::{Node, Placement, Scan, visit_scans},
     planner::plan_embedded,
     write::Action,
 };
+use tollgate_scalar::Array;
 use tollgate_schema::{catalog::Catalog, ring::Ring};
 use tollgate_storage::Store;
 
@@ -44,6 +46,16 @@ impl Expression {
     /// Returns the slot of the variable, if the expression is nothing else.
     pub fn as_variable(&self) -> Option<usize> {
         if let Expr::Slot(slot) = self.0 { Some(slot) } else { None }
+    }
+
+    /// Returns the array's slot and the element if the expression appends one element to a variable.
+    fn as_append(&self) -> Option<(usize, &Expr)> {
+        let Expr::Call(function, operands) = &self.0 else { return None };
+        let [Expr::Slot(slot), element] = &operands[..] else { return None };
+        let is_array = |position| matches!(function.parameter(position), Pattern::Type(SqlType::Array(_)));
+
+        let is_append = matches!(&*function.name, "||" | "array_append") && is_array(0) && !is_array(1);
+        is_append.then_some((*slot, element))
     }
 
     /// Extracts an expression from a plan. Returns `None` if it depends on more than the variables.
@@ -218,6 +230,40 @@ impl<'a> Variables<'a> {
         if variable.is_large() { budget.hold(variable.bytes()) } else { Ok(()) }
     }
 
+    /// Sets the element of an array variable at a zero-based index. Fails if the array becomes too large.
+    pub fn set_element(&mut self, slot: usize, index: usize, element: Datum) -> Result<()> {
+        check_array((index + 1) * size_of::<Datum>())?;
+        if self.get(slot).is_null() {
+            self.set(slot, Datum::Array(Array::default()))?;
+        }
+
+        let Context { slots, budget, .. } = &mut self.context;
+        let Datum::Array(array) = &mut slots[slot] else { unreachable!("the variable has an array type") };
+        if array.is_shared() {
+            budget.spend(array.len())?;
+        }
+
+        let old_bytes = array.bytes();
+        array.set(index, element);
+        budget.release(old_bytes.saturating_sub(array.bytes()));
+        budget.hold(array.bytes().saturating_sub(old_bytes))?;
+        check_array(array.bytes())
+    }
+
+    /// Performs `array := array || element` without copying the array. Returns `false` and does nothing if
+    /// assigning `expression` to `slot` has another form.
+    #[inline]
+    pub fn append_in_place(&mut self, slot: usize, expression: &Expression) -> Result<bool> {
+        let Datum::Array(array) = self.get(slot) else { return Ok(false) };
+        let length = array.len();
+        let Some((_, element)) = expression.as_append().filter(|(source, _)| *source == slot) else {
+            return Ok(false);
+        };
+
+        let element = element.value(&mut self.context)?;
+        self.set_element(slot, length, element).map(|()| true)
+    }
+
     /// Returns the budget of the whole call.
     #[inline]
     pub fn budget(&mut self) -> &mut Budget<'a> {
@@ -309,7 +355,6 @@ impl<'a> Variables<'a> {
                 outcome.map(|_| count)
             }
             Statement::Write(write) => {
-                arguments.clear();
                 arguments.extend(values);
                 environment.parameters = arguments;
 
@@ -329,6 +374,8 @@ impl<'a> Variables<'a> {
         }
 
         *random = environment.random;
+        // A remaining reference to an array would make the next assignment to an element copy it.
+        arguments.clear();
         budget.release(held);
         count
     }

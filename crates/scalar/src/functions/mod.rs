@@ -44,6 +44,8 @@ pub struct Function {
     pub takes_nulls: bool,
     /// Whether this is a cast that only checks the range or length of its argument.
     pub is_check: bool,
+    /// Whether the function takes constant time, and is therefore not charged for the size of its arguments.
+    pub is_constant_time: bool,
     pub code: Arc<Code>,
 }
 
@@ -113,6 +115,7 @@ impl Function {
             result: pattern(output.trim()),
             takes_nulls,
             is_check: false,
+            is_constant_time: false,
             code: Arc::new(code),
         }
     }
@@ -131,6 +134,7 @@ impl Function {
             result: Pattern::Type(result),
             takes_nulls: false,
             is_check: false,
+            is_constant_time: false,
             code: Arc::new(code),
         }
     }

@@ -11,6 +11,10 @@ use std::borrow::Cow;
 pub(super) const TABLES: &[Table] =
     &[Table::Plain(PLAIN), Table::Metered(METERED), Table::Bound(BOUND), Table::Sets(SETS)];
 
+/// The functions that read one element or the bounds.
+pub(super) const CONSTANT_TIME: &[&str] =
+    &["_element", "cardinality", "array_length", "array_ndims", "array_lower", "array_upper"];
+
 const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
 const PLAIN: &[Entry] = &[

@@ -191,7 +191,11 @@ impl Overload {
             let function = Function::typed(self.name, &parameters, result, move |arguments, budget| {
                 self.call(arguments, &mut Call { budget, types: &types, result, zone: &zone })
             });
-            return Some(Resolved::Scalar(Function { takes_nulls: self.takes_nulls, ..function }));
+            return Some(Resolved::Scalar(Function {
+                takes_nulls: self.takes_nulls,
+                is_constant_time: super::array::CONSTANT_TIME.contains(&self.name),
+                ..function
+            }));
         };
 
         let column = |&(name, formal): &(&str, Formal)| Column::new(name, formal.actual(element, element));

@@ -58,16 +58,20 @@ impl Expr {
     /// value once.
     #[inline]
     pub(crate) fn value(&self, context: &mut Context<'_>) -> Result<Datum> {
-        let datum = match self.as_datum(context) {
-            Some(datum) => datum.clone(),
-            None => {
-                let datum = self.compute(context)?;
-                context.budget.track(&datum)?;
-                datum
-            }
-        };
-
+        let datum = self.uncharged_value(context)?;
         context.budget.spend(datum.steps())?;
+        Ok(datum)
+    }
+
+    /// Evaluates the expression. The caller must charge the budget for its use of the value.
+    #[inline]
+    fn uncharged_value(&self, context: &mut Context<'_>) -> Result<Datum> {
+        if let Some(datum) = self.as_datum(context) {
+            return Ok(datum.clone());
+        }
+
+        let datum = self.compute(context)?;
+        context.budget.track(&datum)?;
         Ok(datum)
     }
 
@@ -145,7 +149,7 @@ impl Expr {
 
                 outcome
             }
-            Expr::IsNull(operand) => Some(operand.value(context)?.is_null()),
+            Expr::IsNull(operand) => Some(operand.uncharged_value(context)?.is_null()),
             Expr::Identical(sides) => Some(with_operands(sides, context, |left, right| left == right)?),
             Expr::Any(op, sides) if let Expr::Array(list) = &sides[1] => {
                 any_of_list(*op, &sides[0].value(context)?, list, context)?
@@ -241,11 +245,10 @@ fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> R
     let mut values = SmallVec::<[Datum; 4]>::new();
     // Casts of a column or variable are frequent, and can borrow their argument.
     let values = if let [Expr::Slot(slot)] = arguments {
-        context.budget.spend(context.slots[*slot].steps())?;
         std::slice::from_ref(&context.slots[*slot])
     } else {
         for argument in arguments {
-            values.push(argument.value(context)?);
+            values.push(argument.uncharged_value(context)?);
         }
         &values[..]
     };
@@ -253,7 +256,8 @@ fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> R
         return Ok(Datum::Null);
     }
 
-    context.budget.spend(bytes_of(values) / FUNCTION_BYTES_PER_STEP)?;
+    let read_bytes = if function.is_constant_time { size_of_val(values) } else { bytes_of(values) };
+    context.budget.spend(read_bytes / FUNCTION_BYTES_PER_STEP)?;
     let value = (function.code)(values, &mut context.budget)?;
     context.budget.spend(value.bytes() / FUNCTION_BYTES_PER_STEP)?;
     Ok(value)

@@ -523,7 +523,7 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
             }
             Expr::Any(CompareOp::Equal, sides) => add(&sides[0], None, Cow::Borrowed(&sides[1])),
             Expr::In(column, values) => {
-                add(column, None, Cow::Owned(Expr::Literal(Datum::Array(values.clone()))))
+                add(column, None, Cow::Owned(Expr::Literal(Datum::Array(values[..].into()))))
             }
             _ => {}
         }
