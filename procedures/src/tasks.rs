@@ -5,14 +5,13 @@
 
 use crate::{
     abort::Abort,
-    interrupt::Checkpoint,
     procedure::Procedure,
     system_call::{SystemCall, system_call},
     transaction::{MultiTx, Tx},
 };
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use tollgate_storage::{Store, typed::Access};
+use tollgate_storage::{Store, meter, typed::Access};
 
 system_call! {
     /// Runs a task in the specified partition. Returns the number of rows changed by each statement.
@@ -57,14 +56,10 @@ pub trait Task: Send {
     /// entity copy in another partition.
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort>;
 
-    /// Like [`Task::run`], for a task that polls `checkpoint`. If it takes long, it is rolled back and runs
-    /// again on a dedicated thread.
-    fn run_preemptibly(
-        &mut self,
-        stores: &mut [&mut Store],
-        _checkpoint: Checkpoint<'_>,
-    ) -> Result<Vec<i64>, Abort> {
-        self.run(stores)
+    /// Returns whether the task can be interrupted in any row write. If it takes long, it is then rolled back
+    /// and runs again on a dedicated thread. Other tasks must bound their own work.
+    fn is_preemptible(&self) -> bool {
+        false
     }
 }
 
@@ -100,16 +95,14 @@ impl Tasks {
         Ticket { tasks: self, number, task }
     }
 
-    fn run(
-        &self,
-        number: i64,
-        checkpoint: Checkpoint<'_>,
-        stores: &mut [&mut Store],
-    ) -> Result<Vec<i64>, Abort> {
+    fn run(&self, number: i64, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.get(&number).cloned();
         let task = waiting.ok_or_else(|| Abort::Internal(format!("unknown task {number}")))?;
         // The lock is uncontended. Poisoning is harmless because only a task that expects it is restarted.
-        task.lock().unwrap_or_else(PoisonError::into_inner).run_preemptibly(stores, checkpoint)
+        let mut task = task.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let _meter = (!task.is_preemptible()).then(|| meter::install(None));
+        task.run(stores)
     }
 }
 
@@ -137,18 +130,14 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::system(move |tx: &mut Tx<'_>, call| {
-            tasks.run(number(call), tx.checkpoint(), &mut [tx.store_mut()])
-        })
+        Procedure::system(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
     }
 
     fn everywhere<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::system_multi(move |tx: &mut MultiTx<'_>, call| {
-            tasks.run(number(call), tx.checkpoint(), tx.stores())
-        })
+        Procedure::system_multi(move |tx: &mut MultiTx<'_>, call| tasks.run(number(call), tx.stores()))
     }
 
     [

@@ -9,7 +9,9 @@ use crate::{
 use std::io::Write;
 use tollgate_schema::{timestamp::MICROS_PER_DAY, value::decode_hex};
 use tollgate_sql::{
-    Datum, Interval, Numeric, SqlType, cast,
+    Datum, Interval, Numeric, SqlType,
+    budget::meter,
+    cast,
     postgres::{
         self, TimeZone,
         datetime::{self, EPOCH_US},
@@ -176,6 +178,7 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
         (other, _) => return read_text(bytes, other, &postgres::UTC),
     };
 
+    meter::charge(datum.bytes() / 2);
     reader.end(datum)
 }
 

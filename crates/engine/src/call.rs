@@ -110,6 +110,12 @@ pub trait ReplySink: Send + Sync {
         Ok(())
     }
 
+    /// Returns the reason why the calls must not start or continue, such as a timeout. It is called before
+    /// they run, and regularly during a long call.
+    fn cancellation(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the forwarding context, if a follower forwarded the calls.
     fn forwarded(&self) -> Option<&Forwarded> {
         None

@@ -252,6 +252,8 @@ impl Job {
         let mut scope = take(&mut self.scope);
         let mut current_batch = std::ptr::null();
         let mut forwarded = None;
+        let mut cancellation = None;
+        let _meter = tollgate_storage::meter::install(Some(self.running.meter()));
 
         for Assignment { locks, work, .. } in assignments {
             debug_assert!(locks.is_subset(self.held), "the job lacks a locked partition");
@@ -266,6 +268,7 @@ impl Job {
                     self.running.set_caller(&batch.sink);
                     current_batch = std::ptr::from_ref(batch);
                     forwarded = batch.sink.forwarded();
+                    cancellation = batch.sink.cancellation();
                 }
 
                 let registry = rebound_registry.as_ref().unwrap_or(&initial);
@@ -278,6 +281,8 @@ impl Job {
 
                 let outcome = if !self.leads(work) {
                     reject(batch, call, NOT_LEADER)
+                } else if let Some(reason) = &cancellation {
+                    fail_now(batch, call, Failure::new(FailureKind::Interrupted, reason.as_str()))
                 } else if let Some(forwarded) = forwarded {
                     self.run_forwarded(forwarded, &request)?
                 } else {
@@ -413,10 +418,14 @@ impl<'a> Request<'a> {
 
 const NOT_LEADER: &str = "not applied: this node is not the leader; please try again";
 
-/// Immediately fails a call that has not run.
+/// Immediately fails a call that has not run, with an error that invites a retry.
 #[cold]
 pub(crate) fn reject(batch: &Batch, call: &Call, text: &str) -> CallOutcome {
-    let failure = Failure::new(FailureKind::Unavailable, text);
+    fail_now(batch, call, Failure::new(FailureKind::Unavailable, text))
+}
+
+#[cold]
+fn fail_now(batch: &Batch, call: &Call, failure: Failure) -> CallOutcome {
     batch.sink.send(Vec::new(), vec![(call.handle, failure)], &[Arrival::one(batch.received_us)]);
     CallOutcome::Failed
 }

@@ -4,12 +4,16 @@
 
 use crate::call::{PartitionId, ReplySink};
 use parking_lot::Mutex;
-use std::sync::{
-    Arc,
-    atomic::{AtomicU32, AtomicU64, Ordering},
+use std::{
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicU64, Ordering},
+    },
 };
 use tollgate_procedures::interrupt::Interrupt;
 use tollgate_registry::registry::ProcedureId;
+use tollgate_storage::meter::Meter;
 
 /// The running call of one job, written by its executor and read by the watchdog.
 #[derive(Default)]
@@ -85,6 +89,21 @@ impl CallTracker {
         let partition = (number >> 16) as PartitionId;
         let partition = (partition != ALL).then_some(partition);
         (number != 0).then_some(RunningCall { number, partition, procedure: number as ProcedureId })
+    }
+
+    /// Returns a meter that interrupts the running call once it is canceled.
+    pub(crate) fn meter(self: &Arc<Self>) -> Meter {
+        let tracker = self.clone();
+        Rc::new(move |_steps| {
+            if let Some(call) = tracker.call() {
+                tracker.interrupt.check(call.number);
+            }
+        })
+    }
+
+    /// Returns the current client's [reason to cancel](ReplySink::cancellation) its call, if any.
+    pub fn cancellation(&self) -> Option<String> {
+        self.caller.lock().as_ref()?.cancellation()
     }
 
     /// Returns a description of the current client, or an empty string.

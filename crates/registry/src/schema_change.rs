@@ -334,7 +334,9 @@ impl SchemaChange {
     /// Starts the preparation. Returns whether there are rows to rewrite or indexes or views to build.
     pub fn begin_preparation(&mut self, partitions: u16) -> bool {
         self.prepared = (0..partitions)
-            .filter_map(|_| Preparation::new(&self.before, &self.after, self.now_us))
+            .filter_map(|_| {
+                Preparation::new(&self.before, &self.after, self.now_us, Some(constraints::compile))
+            })
             .map(|preparation| Arc::new(Mutex::new(preparation)))
             .collect();
         !self.prepared.is_empty()

@@ -17,8 +17,7 @@ use std::{
     sync::Arc,
 };
 
-/// The cost of reading one row.
-pub const STEPS_PER_ROW: usize = 32;
+pub use tollgate_storage::meter::{self, STEPS_PER_ROW};
 
 /// Bytes that are copied, compared or hashed in one step.
 pub const BYTES_PER_STEP: usize = 32;

@@ -2,7 +2,7 @@
 
 use crate::{
     Environment, ErrorKind, Partitions, PlanBudget, SqlError, SqlType, Usage,
-    budget::STEPS_PER_ROW,
+    budget::{STEPS_PER_ROW, meter},
     error::Result,
     execute::Context,
     planner::{CheckPlan, plan_check},
@@ -19,6 +19,7 @@ use tollgate_schema::{
 use tollgate_storage::{CatalogChangeError, CheckFailure, RowValidator, WriteError};
 
 /// The work that the CHECK constraints of a table may do for one row, plus [`STEPS_PER_BYTE`] for its size.
+/// The work also counts toward the limits of the transaction, through the thread's [`meter`].
 const STEPS_MAX: usize = 1 << 22;
 const STEPS_PER_BYTE: usize = 64;
 const MEMORY_BYTES_MAX: usize = 32 << 20;
@@ -110,6 +111,7 @@ impl RowValidator for Validator {
 
 fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Option<bool>> {
     let mut watch = |usage: Usage| {
+        meter::charge(usage.rows * STEPS_PER_ROW);
         let left = steps_left.checked_sub(usage.rows * STEPS_PER_ROW);
         *steps_left =
             left.ok_or_else(|| SqlError::new(ErrorKind::Limit, "the constraint is too expensive"))?;
@@ -131,7 +133,8 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
         context.slots[load.slot] = load.read(row);
     }
 
-    stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(&mut context))
+    let truth = stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(&mut context))?;
+    context.budget.finish().map(|()| truth)
 }
 
 /// Converts the error for existing rows that do not fit the new `catalog`.

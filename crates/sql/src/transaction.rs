@@ -46,7 +46,7 @@ pub struct Outcome {
 }
 
 /// The rows of one partition that a statement will modify, as they were when matched.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct MatchedRows {
     /// The rows, each with its page unless it is on disk.
     rows: Vec<(Option<PageNumber>, FoundRow)>,
@@ -106,17 +106,10 @@ impl Transaction {
             PartitionScope::All => None,
         };
 
-        // Writes to entity copies would restart the transaction, but prescanned rows can be used only once.
-        let may_restart = statements
-            .iter()
-            .filter_map(Statement::as_write)
-            .any(|write| catalog.copies_of(write.table).next().is_some());
-        let is_prescanned = statements.iter().any(|statement| prescannable_change(statement).is_some());
-
         Transaction {
             statements: statements.into_iter().map(|statement| (statement, Vec::new())).collect(),
             position: 0,
-            single_partition: if may_restart && is_prescanned { None } else { single_partition },
+            single_partition,
             snapshots: Vec::new(),
         }
     }
@@ -179,8 +172,8 @@ impl Transaction {
         Ok(rows_scanned)
     }
 
-    /// Executes the transaction and returns the result of each statement. If the transaction needs a
-    /// prescan, call this only once.
+    /// Executes the transaction and returns the result of each statement. It can run again after a
+    /// rollback.
     ///
     /// # Errors
     ///
@@ -195,11 +188,12 @@ impl Transaction {
         let mut size = ChangeSize::default();
         let mut bytes = 0;
 
-        for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
+        for (position, (statement, matched)) in self.statements.iter().enumerate() {
             self.position = position;
             let mut rows = Vec::new();
-            let count = match (&*statement, prescannable_change(statement)) {
+            let count = match (statement, prescannable_change(statement)) {
                 (_, Some((write, change))) => {
+                    let matched = matched.clone();
                     let found = finish_search(write, change, matched, &self.snapshots, stores, environment)?;
                     write.apply(found, stores, &mut size, &mut rows)?
                 }
@@ -265,7 +259,7 @@ impl Statement {
 fn finish_search(
     write: &Write,
     change: &Change,
-    matched: &mut Vec<MatchedRows>,
+    mut matched: Vec<MatchedRows>,
     snapshots: &[ReadSnapshot],
     stores: &[&mut Store],
     environment: &mut Environment<'_>,
@@ -280,12 +274,12 @@ fn finish_search(
     }
 
     let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
-    search.update(matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
+    search.update(&mut matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
 
     let limit = search.limit.unwrap_or(usize::MAX);
     let is_truncated = matched.iter().any(|matched| matched.is_truncated);
     let mut rows: Vec<FoundRow> =
-        matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
+        matched.into_iter().flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
     if is_truncated && rows.len() < limit {
         return Err(SqlError::new(
             ErrorKind::Conflict,

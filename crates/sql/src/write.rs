@@ -110,6 +110,7 @@ pub(crate) struct Change {
 }
 
 /// A matched row and the change to apply to it.
+#[derive(Clone)]
 pub(crate) struct FoundRow {
     /// Index of the row's partition in the statement's `Partitions`.
     pub(crate) partition: usize,

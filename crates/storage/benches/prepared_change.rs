@@ -276,7 +276,7 @@ fn main() {
 
         let after = Arc::new(after);
         let preparation =
-            Box::new(Preparation::new(&before, &after, 0).expect("the change needs preparation"));
+            Box::new(Preparation::new(&before, &after, 0, None).expect("the change needs preparation"));
         println!("    longest batch, baseline {:>18.2} ms", work.baseline_max_ms(table, per_batch));
 
         let (to_store, messages) = channel();

@@ -13,6 +13,7 @@ use crate::{
     table::{Body, Table, index_definitions},
     tier::Direction,
     undo::Inverse,
+    validation::TableValidation,
     view::View,
     view_plan::ViewPlan,
 };
@@ -180,20 +181,22 @@ impl Store {
         next: impl Into<NextCatalog>,
         now_us: i64,
     ) -> Result<(), CatalogChangeError> {
-        self.change_catalog_with(next.into(), now_us, BTreeMap::new())
+        self.change_catalog_with(next.into(), now_us, BTreeMap::new(), &[])
     }
 
-    /// Like `change_catalog`, but uses the tables and views in `prebuilt` instead of migrating them.
+    /// Like `change_catalog`, but uses the tables and views in `prebuilt` instead of migrating them, and
+    /// continues `validations` instead of checking all rows.
     pub(crate) fn change_catalog_with(
         &mut self,
         next: NextCatalog,
         now_us: i64,
         prebuilt: BTreeMap<TableId, StoredTable>,
+        validations: &[TableValidation],
     ) -> Result<(), CatalogChangeError> {
         // Skip the check during replay, because the leader has already made it.
         if self.is_recording {
             self.check_columns(&next.catalog)?;
-            self.validate_tables(&next.catalog, now_us)?;
+            self.validate_tables(&next.catalog, now_us, validations)?;
         }
 
         // Drop any tables from the previous change that were not collected with `take_replaced`.

@@ -8,7 +8,7 @@
 //! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
 //! already checked. The last integer key is cached, so most checks cost a few instructions.
 
-use crate::{Store, WriteError, shape::Partitioning};
+use crate::{Store, WriteError, meter, shape::Partitioning};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{TableDef, TableId},
@@ -55,6 +55,7 @@ pub(crate) struct Guard {
     local: Option<LocalPartition>,
     scope: Option<Scope>,
     only_deletes: bool,
+    is_validated: bool,
     /// The first violation since the guard was enabled.
     first_error: Option<WriteError>,
 }
@@ -113,6 +114,12 @@ impl Store {
         self.guard.only_deletes = is_on;
     }
 
+    /// If `is_on`, writes skip their tables' constraints until [`Store::unguard`], because the caller has
+    /// checked the rows in advance.
+    pub fn assume_validated(&mut self, is_on: bool) {
+        self.guard.is_validated = is_on;
+    }
+
     /// Checks that the transaction may insert or update.
     #[inline]
     pub(crate) fn guard_space(&mut self) -> Result<(), WriteError> {
@@ -134,18 +141,22 @@ impl Store {
         self.guard.scope = None;
         self.guard.tokens = None;
         self.guard.only_deletes = false;
+        self.guard.is_validated = false;
         self.guard.first_error.take()
     }
 
     /// Checks that `row` may be written to `table`.
     #[inline]
     pub(crate) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        meter::charge(meter::STEPS_PER_ROW);
         self.guard_space()?;
         if self.shapes[usize::from(table)].layout.is_too_long(row) {
             return Err(WriteError::RowTooLong { table });
         }
 
-        self.validate(table, row)?;
+        if !self.guard.is_validated {
+            self.validate(table, row)?;
+        }
         if let Some(tokens) = &self.guard.tokens
             && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
         {
@@ -174,6 +185,7 @@ impl Store {
     /// Checks a write that does not change the partition key of an existing row.
     #[inline]
     pub(crate) fn guard_table(&mut self, table: TableId) -> Result<(), WriteError> {
+        meter::charge(meter::STEPS_PER_ROW);
         if self.guard.scope == Some(Scope::One)
             && self.guard.local.is_some()
             && matches!(self.shapes[usize::from(table)].partitioning, Partitioning::Replicated)

@@ -36,6 +36,7 @@ mod keying;
 mod leaves;
 mod load;
 mod local_timeline;
+pub mod meter;
 mod packed_entry;
 mod pages;
 mod partition;

@@ -1,6 +1,6 @@
 //! Online catalog changes: the expensive work is done in advance, while calls continue to run.
 //!
-//! 1. A background thread rewrites tables and builds indexes and views from a read snapshot.
+//! 1. A background thread rewrites tables, builds indexes and views and checks new constraints on a snapshot.
 //! 2. It catches up with concurrent writes by comparing successive snapshots, with less work each time.
 //! 3. The store tracks the rows that are written, and they are copied in small batches between calls.
 //! 4. The catalog change transaction copies the few remaining rows and swaps in the new tables.
@@ -24,6 +24,7 @@ use crate::{
     shape::Shape,
     table::{Body, Table},
     tier::{Generation, TableReader},
+    validation::{TableValidation, ValidatorCompiler},
     view::View,
     view_plan::ViewPlan,
     written::{RowCounts, WrittenRow},
@@ -41,6 +42,7 @@ pub struct Preparation {
     after: Arc<Catalog>,
     now_us: i64,
     tables: Vec<PreparedTable>,
+    validations: Vec<TableValidation>,
     /// The first error. A preparation that has failed cannot be used.
     failure: Option<CatalogChangeError>,
     /// Whether a transaction has consumed the prepared tables.
@@ -95,7 +97,20 @@ struct PreparedTable {
 impl Preparation {
     /// Plans a catalog change, or returns `None` if it needs no preparation. `now_us` must be the timestamp
     /// that is later passed to [`Store::change_catalog_prepared`].
-    pub fn new(before: &Arc<Catalog>, after: &Arc<Catalog>, now_us: i64) -> Option<Preparation> {
+    ///
+    /// Without a `compiler`, new constraints are checked only by the transaction.
+    pub fn new(
+        before: &Arc<Catalog>,
+        after: &Arc<Catalog>,
+        now_us: i64,
+        compiler: Option<ValidatorCompiler>,
+    ) -> Option<Preparation> {
+        let mut validations =
+            compiler.map(|compiler| TableValidation::plan(before, after, compiler)).unwrap_or_default();
+        // The catalog change rejects a new partitioning column unless the table is empty.
+        validations
+            .retain(|check| has_same_partition_column(before.table(check.table), after.table(check.table)));
+
         let mut tables: Vec<PreparedTable> = Vec::new();
         for (id, new) in (0..).zip(&after.tables) {
             if let TableKind::View(view_def) = &new.kind {
@@ -108,11 +123,12 @@ impl Preparation {
             }
         }
 
-        (!tables.is_empty()).then(|| Preparation {
+        (!tables.is_empty() || !validations.is_empty()).then(|| Preparation {
             before: before.clone(),
             after: after.clone(),
             now_us,
             tables,
+            validations,
             failure: None,
             is_used: false,
             tracking: ChangeTracking::Off,
@@ -135,8 +151,14 @@ impl Preparation {
             return Ok(0);
         }
 
-        snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).collect());
         let mut count = 0;
+        for validation in &mut self.validations {
+            let rows = snapshot.reader(validation.table);
+            count += validation.check(rows, [&self.before, &self.after], self.now_us, pause)?;
+            validation.checked = Some(snapshot.narrowed(&[validation.table].into()));
+        }
+
+        snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).collect());
         for position in 0..self.tables.len() {
             let table = snapshot.reader(self.tables[position].id);
             count += self.sync_table(position, table, PendingRows::SinceSnapshot, pause)?;
@@ -161,17 +183,18 @@ impl Preparation {
     /// While a snapshot exists, calls must copy every page they write. Snapshots are therefore skipped when
     /// the change cannot introduce conflicts between rows.
     pub fn needs_snapshots(&self) -> bool {
-        !self.tables.iter().all(|prepared| {
-            let old = self.before.table(prepared.id);
-            let new = self.after.table(prepared.id);
-            matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
-                && old.kind == new.kind
-                && old.primary_key == new.primary_key
-                && new.visible().starts_with(old.visible())
-                && new.columns.ends_with(&old.columns[old.visible().len()..])
-                && !has_new_indexes(old, new)
-                && !prepared.views.iter().any(|(_, view)| view.has_sums())
-        })
+        !self.validations.is_empty()
+            || !self.tables.iter().all(|prepared| {
+                let old = self.before.table(prepared.id);
+                let new = self.after.table(prepared.id);
+                matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
+                    && old.kind == new.kind
+                    && old.primary_key == new.primary_key
+                    && new.visible().starts_with(old.visible())
+                    && new.columns.ends_with(&old.columns[old.visible().len()..])
+                    && !has_new_indexes(old, new)
+                    && !prepared.views.iter().any(|(_, view)| view.has_sums())
+            })
     }
 
     /// Starts tracking writes in the store. After one more snapshot has been copied,
@@ -373,7 +396,7 @@ impl Store {
             }
         }
 
-        self.change_catalog_with(after, now_us, preparation.take_tables())
+        self.change_catalog_with(after, now_us, preparation.take_tables(), &preparation.validations)
     }
 }
 

@@ -4,9 +4,10 @@
 //! their rows were already accepted. Conditions are SQL, so the owner of the store supplies their compiler.
 
 use crate::{
-    CatalogChangeError, Store, WriteError,
+    CatalogChangeError, ReadSnapshot, RowCow, Store, WriteError,
     catalog_change::{RowsMigration, rows_migration},
     conversion::Conversion,
+    tier::{Direction, TableReader},
 };
 use std::sync::{Arc, OnceLock};
 use tollgate_schema::{
@@ -91,32 +92,79 @@ impl Store {
         }
     }
 
-    /// Checks the existing rows against the constraints that the catalog `next` adds.
-    pub(crate) fn validate_tables(&self, next: &Catalog, now_us: i64) -> Result<(), CatalogChangeError> {
-        for (id, new) in (0..self.catalog.tables.len() as TableId).zip(&next.tables) {
-            self.validate_table(id, new, now_us)?;
+    /// Checks the existing rows against the constraints that the catalog `next` adds. `prepared` has checked
+    /// some tables up to a snapshot.
+    pub(crate) fn validate_tables(
+        &self,
+        next: &Catalog,
+        now_us: i64,
+        prepared: &[TableValidation],
+    ) -> Result<(), CatalogChangeError> {
+        let Some(compiler) = self.validator_compiler else { return Ok(()) };
+        let fresh = TableValidation::plan(&self.catalog, next, compiler);
+        for fresh in &fresh {
+            let validation = prepared.iter().find(|prepared| prepared.table == fresh.table).unwrap_or(fresh);
+            validation.check(self.reader(fresh.table), [&self.catalog, next], now_us, &mut || ())?;
         }
         Ok(())
     }
+}
 
-    /// Checks that the rows of a table, in memory and on disk, satisfy the constraints of its new definition.
-    /// `now_us` is the value of new columns with `DEFAULT NOW`.
-    fn validate_table(&self, id: TableId, new: &TableDef, now_us: i64) -> Result<(), CatalogChangeError> {
-        let old = self.catalog.table(id);
-        let is_needed = matches!(old.kind, TableKind::Table(_))
-            && needs_validation(old, new)
-            && rows_migration(Some(old), new) != RowsMigration::Empty;
-        if !is_needed {
-            return Ok(());
-        }
-        let Some(compile) = self.validator_compiler else { return Ok(()) };
+/// The check of a table's existing rows, in memory and on disk, against its new constraints.
+#[derive(Debug)]
+pub(crate) struct TableValidation {
+    pub(crate) table: TableId,
+    validator: Arc<dyn RowValidator>,
+    /// A snapshot whose rows are known to be valid.
+    pub(crate) checked: Option<ReadSnapshot>,
+}
 
-        let validator = compile(new, id);
-        let conversion = Conversion::new(id, old, new, now_us);
+impl TableValidation {
+    /// Returns the checks that a change from `before` to `after` needs.
+    pub(crate) fn plan(before: &Catalog, after: &Catalog, compiler: ValidatorCompiler) -> Vec<Self> {
+        let tables = (0..).zip(before.tables.iter().zip(&after.tables));
+        let changed = tables.filter(|(_, (old, new))| {
+            matches!(old.kind, TableKind::Table(_))
+                && needs_validation(old, new)
+                && rows_migration(Some(old), new) != RowsMigration::Empty
+        });
+
+        changed
+            .map(|(table, (_, new))| TableValidation {
+                table,
+                validator: compiler(new, table),
+                checked: None,
+            })
+            .collect()
+    }
+
+    /// Checks the rows that are not in [`TableValidation::checked`], and returns their number. `now_us` is
+    /// the value of new columns with `DEFAULT NOW`, and `pause` is called for each row.
+    pub(crate) fn check(
+        &self,
+        rows: TableReader<'_>,
+        [before, after]: [&Catalog; 2],
+        now_us: i64,
+        pause: &mut dyn FnMut(),
+    ) -> Result<usize, CatalogChangeError> {
+        let checked = self.checked.as_ref().map(|snapshot| snapshot.reader(self.table));
+        let unchecked = match checked.filter(|checked| rows.is_same_generation(*checked)) {
+            Some(checked) => {
+                let differences = rows.memory_pages().differences(checked.memory_pages());
+                Box::new(differences.into_iter().filter_map(|difference| difference.new).map(RowCow::Stored))
+            }
+            None => rows.rows(Direction::Backward),
+        };
+
+        let conversion =
+            Conversion::new(self.table, before.table(self.table), after.table(self.table), now_us);
         let mut image = RowBuf::default();
-        for row in self.stream_rows(id) {
-            validator.validate(conversion.row(row.row(), &mut image)?)?;
+        let mut count = 0;
+        for row in unchecked {
+            pause();
+            self.validator.validate(conversion.row(row.row(), &mut image)?)?;
+            count += 1;
         }
-        Ok(())
+        Ok(count)
     }
 }

@@ -150,6 +150,10 @@ impl ReplySink for Sink {
         self.inner.reserve_reply(bytes)
     }
 
+    fn cancellation(&self) -> Option<String> {
+        self.inner.cancellation()
+    }
+
     fn buffer(&self) -> Vec<u8> {
         self.inner.buffer()
     }

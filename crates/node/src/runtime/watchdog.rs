@@ -1,8 +1,8 @@
 //! The watchdog for long-running calls.
 //!
 //! A call that blocks its executor is interrupted and restarted on a dedicated thread. There it is aborted if
-//! it reaches its time limit. Slow calls, and calls that ignore the interrupt, are logged with their caller.
-//! The watchdog thread checks 100 times per second while the node is active.
+//! it reaches its time limit or its request is canceled. Slow calls, and calls that ignore the interrupt, are
+//! logged with their caller. The watchdog thread checks 100 times per second while the node is active.
 
 use super::thread::join;
 use anyhow::{Context, Result};
@@ -205,6 +205,10 @@ impl Watchdog {
                 *seen = call.map(|call| ObservedCall { call, since: now, escalation: Escalation::Nothing });
                 continue;
             };
+
+            if let Some(reason) = running.cancellation() {
+                running.cancel(observed.call.number, &reason);
+            }
 
             let registry = self.registry.get();
             let procedure = &registry.get(observed.call.procedure).procedure;

@@ -4,6 +4,7 @@ use super::{TimeZone, array, datetime, integer, invalid_input, json, number, tex
 use crate::{
     Datum,
     SqlType::{self, *},
+    budget::meter,
     error::Result,
 };
 use std::borrow::Cow;
@@ -12,12 +13,17 @@ use tollgate_schema::value::parse_uuid;
 /// The length to which a value of type `name` is truncated.
 const NAME_BYTES: usize = 63;
 
-/// Parses a value of type `to`.
+/// Parses a value of type `to`. The thread's [`meter`] is charged for the size of the result, because a value
+/// such as `1e999` is far larger than its text.
 ///
 /// # Errors
 ///
 /// Fails if the value is malformed or out of range.
 pub fn input(text: &str, to: SqlType, zone: &TimeZone) -> Result<Datum> {
+    parse(text, to, zone).inspect(|datum| meter::charge(datum.bytes() / 2))
+}
+
+fn parse(text: &str, to: SqlType, zone: &TimeZone) -> Result<Datum> {
     match to {
         Unknown | Varchar | Text => Ok(Datum::text(text)),
         Name => Ok(Datum::text(&text[..text.floor_char_boundary(NAME_BYTES)])),

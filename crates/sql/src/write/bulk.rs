@@ -1,9 +1,10 @@
-//! Bulk loads, as used by COPY. The rows are converted and encoded before the transaction starts, so that it
-//! only has to store them. This allows a larger transaction than other statements get.
+//! Bulk loads, as used by COPY. The rows are converted, validated and encoded before the transaction starts,
+//! so that it only has to store them. This allows a larger transaction than other statements get.
 
 use super::{Action, Write, partition_of_row, row_error, storage_error};
 use crate::{
-    Datum, Environment, ErrorKind, Partitions, SqlError, Usage, error::Result, execute::Context, plan::Node,
+    Datum, Environment, ErrorKind, Partitions, SqlError, Usage, constraints, error::Result, execute::Context,
+    plan::Node,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -38,7 +39,7 @@ impl Write {
     ///
     /// # Errors
     ///
-    /// Fails if a value is invalid for its column, or if the rows exceed `bytes_max` across all partitions.
+    /// Fails if a row is invalid, or if the rows exceed `bytes_max` across all partitions.
     pub fn into_bulk_load(
         self,
         rows: impl Iterator<Item = (usize, Vec<Datum>)>,
@@ -58,6 +59,7 @@ impl Write {
         let cells: Vec<_> =
             cells.iter().map(|cell| source(cell).map_or(cell, |index| &casts[0][index])).collect();
         let table = catalog.table(self.table);
+        let validator = constraints::compile(table, self.table);
         let now_us = environment.now_us;
         let copies = if catalog.is_replicated(self.table) { usize::from(ring.partitions()) } else { 1 };
 
@@ -81,6 +83,9 @@ impl Write {
 
             encode_row(table, &values, now_us, &mut row.fixed, &mut row.tail)
                 .map_err(|error| at_line(row_error(&error)))?;
+            validator
+                .validate(row.as_ref())
+                .map_err(|error| at_line(storage_error(error.into(), catalog)))?;
             let partition = match table.partition_column {
                 Some(column) => {
                     partition_of_row(&values[column], table, column, ring).map_err(at_line)? as u16
@@ -136,11 +141,13 @@ impl BulkRows {
             let (tail, rest) = tails.split_at(*tail_bytes as usize);
             let row = RowRef { fixed: &self.images.fixed[number * width..][..width], tail };
             for store in &mut stores[usize::from(*partition)..][..copies] {
+                store.assume_validated(true);
                 let stored = if is_stream {
                     store.append(table, row, environment.now_us).map(drop)
                 } else {
                     store.insert(table, row)
                 };
+                store.assume_validated(false);
                 stored.map_err(|error| {
                     storage_error(error.into(), &catalog).within(format_args!("line {line}"))
                 })?;

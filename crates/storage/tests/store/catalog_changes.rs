@@ -170,7 +170,7 @@ impl Run {
     /// Prepares the change while writing rows, and returns the preparation half of the time. Returns `None`
     /// if a snapshot contains an incompatible row.
     fn prepare(&mut self, after: &Arc<Catalog>) -> Option<Preparation> {
-        let mut preparation = Preparation::new(self.store.catalog(), after, NOW_US)?;
+        let mut preparation = Preparation::new(self.store.catalog(), after, NOW_US, None)?;
         for _ in 0..self.random.random_range(0..4) {
             if let Err(error) = preparation.catch_up(self.store.freeze(), &mut || ()) {
                 assert_eq!(self.store.change_catalog_prepared(after, NOW_US, &mut preparation), Err(error));

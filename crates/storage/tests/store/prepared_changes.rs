@@ -205,7 +205,7 @@ impl Run {
     fn change(&mut self, statement: &str) {
         let before = self.store.catalog().clone();
         let after = changed(&before, statement);
-        let preparation = Preparation::new(&before, &after, NOW_US);
+        let preparation = Preparation::new(&before, &after, NOW_US, None);
         let Some(mut preparation) = preparation else {
             assert_eq!(statement, "DROP INDEX clustering", "only this change needs no preparation");
             return;
@@ -306,7 +306,7 @@ fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
 
     let after = changed(store.catalog(), statement);
     let preparation =
-        Preparation::new(store.catalog(), &after, NOW_US).expect("the change needs preparation");
+        Preparation::new(store.catalog(), &after, NOW_US, None).expect("the change needs preparation");
     (store, after, preparation)
 }
 
@@ -430,7 +430,8 @@ fn detects_changes_to_out_of_line_rows() {
     }
 
     let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
-    let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("the change needs preparation");
+    let mut preparation =
+        Preparation::new(store.catalog(), &after, 0, None).expect("the change needs preparation");
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
 
     for number in 2..4 {
@@ -474,7 +475,7 @@ fn adds_column_without_snapshot_during_writes() {
             write(&mut store);
         }
 
-        let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
+        let mut preparation = Preparation::new(&before, &after, NOW_US, None).unwrap();
         assert!(!preparation.needs_snapshots() && preparation.start_tracking(&mut store));
 
         let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };

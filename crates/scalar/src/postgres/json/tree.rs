@@ -136,7 +136,11 @@ impl<'t> Json<'t> {
     fn write(mut self, style: Style, depth: usize, out: &mut String) -> Result<()> {
         match self.kind {
             Kind::String if self.text.contains('\\') => *out += &quote(&self.unquoted()?),
-            Kind::Number if style != Style::Compact => *out += &self.text.parse::<Numeric>()?.to_string(),
+            Kind::Number if style != Style::Compact => {
+                let digits = self.text.parse::<Numeric>()?.to_string();
+                crate::budget::meter::charge(digits.len().saturating_sub(self.text.len()));
+                *out += &digits;
+            }
             Kind::Array | Kind::Object if depth == DEPTH_MAX => return Err(too_deep()),
             Kind::Array | Kind::Object => {
                 let is_object = self.kind == Kind::Object;
