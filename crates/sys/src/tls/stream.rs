@@ -1,11 +1,14 @@
 //! A common stream type for plain, TLS and checksummed TCP connections.
 
 use super::subject;
-use crate::tls::Checksummed;
+use crate::{
+    offload::{TimeSliced, poll_time_slice},
+    tls::Checksummed,
+};
 use std::{
     io::{self, IoSlice},
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -48,7 +51,7 @@ impl Stream {
         match self {
             Stream::Plain(socket) => {
                 let (read, write) = socket.into_split();
-                (Box::new(read), Box::new(write))
+                (Box::new(TimeSliced(read)), Box::new(write))
             }
             stream => {
                 let (read, write) = tokio::io::split(stream);
@@ -72,6 +75,7 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        ready!(poll_time_slice(cx));
         match self.get_mut() {
             Stream::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Stream::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
