@@ -251,7 +251,7 @@ impl From<SchemaRejection> for ApiError {
             SchemaRejection::Change(SchemaChangeError::Registry(RegistryError::Pack(
                 PackError::Invalid { .. },
             ))) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text),
-            SchemaRejection::Change(_) | SchemaRejection::User(_) => {
+            SchemaRejection::Change(_) | SchemaRejection::User(_) | SchemaRejection::Canceled(_) => {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_schema", text)
             }
         }

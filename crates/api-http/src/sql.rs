@@ -28,13 +28,11 @@ use tollgate_formats::{
     result_text::{JsonResult, TimeFormat, csv},
 };
 use tollgate_node::{
-    calls::slots::{SlotError, run_at_low_priority},
+    calls::request::{Cancellation, RequestContext, SlotError, run_at_low_priority},
     security::Caller,
 };
 use tollgate_schema::value::Decimal;
-use tollgate_services::sql::{
-    self, Cancellation, Diagnostic, Reason, Request, StatementError, StatementResult,
-};
+use tollgate_services::sql::{self, Diagnostic, Reason, Request, StatementError, StatementResult};
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 use tollgate_sys::offload;
 use utoipa::{IntoParams, ToSchema};
@@ -234,7 +232,6 @@ pub(crate) async fn run(
     let request = Request {
         values: parameters.iter().map(Box::as_ref).enumerate().map(value).collect::<Result<_, _>>()?,
         conventions: Conventions::PostgreSql,
-        timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
         copy: max_age.copy,
         // Followers cannot write, and a request must behave the same on every node.
@@ -244,9 +241,13 @@ pub(crate) async fn run(
         ..Request::new(sql)
     };
 
-    let cancellation = request.cancellation.clone();
+    let cancellation = Cancellation::default();
+    let timeout = timeout_ms.map(Duration::from_millis);
+    let request_context = RequestContext::new(&context.sql.resources, caller, timeout, &cancellation);
+
     let notices = request.notices.clone();
-    let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
+    let mut results =
+        cancel_on_disconnect(cancellation, sql::run(&context.sql, &request_context, request)).await?;
     for result in &mut results {
         if let StatementResult::Rows { rows, .. } = result {
             narrow_integers(rows).await;
@@ -408,7 +409,7 @@ impl From<StatementError> for ApiError {
             Reason::Schema(_) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_ddl", text),
             Reason::Call(error) => error.into(),
             Reason::Slot(SlotError::Busy) => ApiError::unavailable("busy", text),
-            Reason::Slot(SlotError::Panic(_)) => ApiError::internal(text),
+            Reason::Slot(_) => ApiError::internal(text),
             Reason::Unavailable(_) => ApiError::unavailable("unavailable", text),
         };
 

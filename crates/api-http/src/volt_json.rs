@@ -23,6 +23,7 @@ use axum::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer, de::value::MapDeserializer, ser::SerializeMap};
 use std::{net::SocketAddr, sync::Arc};
+use tollgate_node::calls::request::Cancellation;
 use tollgate_node::{
     calls::{
         CallError,
@@ -37,7 +38,7 @@ use tollgate_schema::codec::{
     response::{Response as VoltResponse, Tables},
     status::Status,
 };
-use tollgate_services::sql::{Cancellation, system_procedures::SystemProcedures};
+use tollgate_services::sql::system_procedures::SystemProcedures;
 use utoipa::{IntoParams, ToSchema};
 
 /// The JSON layout of result tables.

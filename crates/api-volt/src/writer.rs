@@ -20,9 +20,10 @@ use tokio::{
 };
 use tollgate_config::limits;
 use tollgate_engine::{call::Arrival, forwarding::Channel};
+use tollgate_node::calls::request::Cancellation;
 use tollgate_node::calls::volt::{self, SystemError};
 use tollgate_schema::codec::response::{self, Tables};
-use tollgate_services::{sql::Cancellation, status::connections::ConnectionMetrics};
+use tollgate_services::status::connections::ConnectionMetrics;
 use tollgate_sys::{
     clock,
     memory_pool::{GUARANTEED_REQUEST_BYTES, OutOfMemory, Reservation},

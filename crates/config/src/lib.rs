@@ -186,6 +186,9 @@ pub struct Limits {
     /// The longest timeout that a client can set for an ad hoc SQL statement. 0 means no limit.
     #[serde(deserialize_with = "units::milliseconds")]
     pub sql_timeout_ms: u64,
+    /// CPU time for which an ad hoc SQL transaction can keep procedure calls waiting. 0 means no limit.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub sql_blocking_ms: u64,
     /// Maximum rows that a schema change can read from disk while it blocks all calls. 0 means no limit.
     pub schema_change_disk_rows: u64,
     /// Maximum rows that a stored procedure or SQL write can read from disk. Each lookup counts as 8 rows.
@@ -347,6 +350,7 @@ impl Default for Limits {
             webhook_backlog_rows: 0,
             model_bytes: 1 << 30,
             sql_timeout_ms: 600_000,
+            sql_blocking_ms: 500,
             schema_change_disk_rows: 250_000,
             transaction_disk_rows: 1_000_000,
         }

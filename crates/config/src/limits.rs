@@ -220,12 +220,18 @@ pub const HTTP_ADMISSION_MAX_MS: u64 = 200;
 /// Maximum length of an idempotency key.
 pub const IDENTITY_BYTES_MAX: usize = 128;
 
-/// Maximum concurrent ad hoc queries and other slow system procedures. Each has its own thread and competes
-/// with the executors for CPU.
+/// Number of ad hoc queries that run at a time, unless they belong to different users. Each has its own thread
+/// and competes with the executors for CPU. Planning has as many slots again.
 pub const CONCURRENT_QUERIES_MAX: usize = 2;
 
-/// Maximum running and queued queries. Further ones are rejected as busy.
+/// Number of running queries up to which a user who has none may start one.
+pub const CONCURRENT_USERS_MAX: usize = 16;
+
+/// Maximum queued queries per user. Further ones are rejected as busy.
 pub const QUERIES_WAITING_MAX: usize = 256;
+
+/// Maximum queued queries of all users.
+pub const ALL_QUERIES_WAITING_MAX: usize = 2_048;
 
 /// Time limit for an ad hoc query whose caller sets no timeout, excluding the time it yields to other work.
 pub const QUERY_MAX_MS: u64 = 10_000;
@@ -264,13 +270,12 @@ pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 /// more of those than this limit, the write repeats its search first.
 pub const STATEMENT_SCAN_ROWS_MAX: usize = 20_000;
 
-/// Maximum work, measured in rows, that a query without tables may do while it holds one of the slots for
-/// planning statements. A query that needs more restarts in the queue for table scans, so that it cannot keep
-/// other statements from being planned.
+/// Maximum work, measured in rows, that a query without tables or the arguments of a CALL may do in a slot for
+/// short work. A statement that needs more restarts in the queue for table scans.
 pub const TABLELESS_QUERY_ROWS_MAX: usize = 500_000;
 
-/// Maximum rows that an ad hoc write with a subquery scans inside its transaction. This blocks other calls
-/// for up to 200 ms.
+/// Maximum work, measured in rows, that an ad hoc write does inside its transaction, including its CHECK
+/// constraints. This blocks other calls for up to 200 ms.
 pub const TRANSACTION_SCAN_ROWS_MAX: usize = 2_000_000;
 
 /// Maximum rows in an MCP query result, chosen to fit an AI assistant's context.

@@ -8,8 +8,8 @@ use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedur
 use tollgate_export::{stats::ExportStats, webhooks::WebhookService};
 use tollgate_node::{
     calls::{
-        change_control::ChangeControl, latency::Latency, router::CallRouter, schema_change::SchemaChanges,
-        slots::Slots,
+        change_control::ChangeControl, latency::Latency, request::RequestResources, router::CallRouter,
+        schema_change::SchemaChanges,
     },
     peers::cluster::Cluster,
     ports::{
@@ -224,9 +224,11 @@ fn sql_service(core: &Core, change_control: ChangeControl, latency: Arc<Latency>
         memory_pool: core.memory_pool.clone(),
         schema_changes: core.schema_changes.clone(),
         change_control,
-        slots: Slots::new(),
-        plan_slots: Slots::new(),
-        timeout_max_ms: core.config.limits.sql_timeout_ms,
+        resources: Arc::new(RequestResources::new(
+            core.router.clone(),
+            core.memory_pool.clone(),
+            &core.config.limits,
+        )),
         views: Arc::default(),
     }
 }

@@ -162,8 +162,11 @@ impl Runner {
 
                     let ddl = format!("ALTER TASK {name} DISABLE");
                     let four_eyes = self.scheduler.change_control.requires_four_eyes();
-                    if let Err(error) =
-                        self.scheduler.schema_changes.apply_ddl((&ddl).into(), four_eyes, |_, _| Ok(())).await
+                    if let Err(error) = self
+                        .scheduler
+                        .schema_changes
+                        .apply_ddl((&ddl).into(), None, four_eyes, |_, _| Ok(()))
+                        .await
                     {
                         tracing::warn!("task {name} could not be disabled and will run again: {error}");
                         sleep(RETRY_DELAY).await;

@@ -10,14 +10,15 @@ use crate::{
 };
 use std::pin::pin;
 use tollgate_config::limits;
+use tollgate_node::calls::request::{Cancellation, RequestContext};
 use tollgate_services::sql::{BatchMode, BatchStatement};
 use tollgate_sql::SqlType;
 use tollgate_sys::{memory_pool::Reservation, offload};
 
 const BATCH_ROWS: &str = "tollgate.copy_batch_rows";
 
-/// Message size from which the session yields to other connections after decoding.
-const YIELD_BYTES: usize = 1 << 10;
+/// The most data that is decoded on the network thread at a time. Numbers can expand 200-fold.
+const INLINE_BYTES_MAX: usize = 1 << 10;
 
 /// A COPY whose data is being received.
 pub(super) struct CopyIn {
@@ -33,6 +34,8 @@ pub(super) struct CopyIn {
     /// The number of rows per transaction, or 0 for a single transaction.
     batch_rows: usize,
     committed_rows: usize,
+    /// The whole statement, whose timeout includes the time that the client takes to send the data.
+    request: RequestContext,
 }
 
 fn quoted<'a>(names: impl Iterator<Item = &'a String>) -> String {
@@ -91,6 +94,7 @@ impl Session {
             rows: Entries::new(self.context.memory_pool.reservation()),
             batch_rows: self.settings.get(BATCH_ROWS).parse().unwrap_or(0),
             committed_rows: 0,
+            request: self.begin_request(&Cancellation::default()),
         };
 
         self.load(&mut copy).await?;
@@ -126,6 +130,8 @@ impl Session {
 
     /// Decodes the next piece of data, or finishes the load if `data` is `None`.
     async fn receive_data(&mut self, copy: &mut CopyIn, data: Option<&[u8]>) -> Result<()> {
+        copy.request.check_client()?;
+
         let buffered = copy.decoder.push(data.unwrap_or_default());
         // The buffer grows by doubling, and a row is copied twice while it is decoded.
         copy.decoder_memory.try_resize(copy.decoder_memory.bytes().max(4 * buffered))?;
@@ -139,7 +145,7 @@ impl Session {
             }
             Ok::<_, Error>(())
         };
-        offload::if_large(buffered, pin!(decode)).await?;
+        offload::when(buffered > INLINE_BYTES_MAX, pin!(decode)).await?;
 
         let limit = limits::POSTGRES_BATCH_BYTES_MAX;
         match data {
@@ -148,7 +154,6 @@ impl Session {
                     format!("the rows of one transaction cannot exceed {} MiB of memory", limit >> 20);
                 return Err(Error::new(code::LIMIT_EXCEEDED, message));
             }
-            Some(data) if data.len() >= YIELD_BYTES => tokio::task::yield_now().await,
             None if copy.rows.count > 0 => self.load(copy).await?,
             _ => {}
         }

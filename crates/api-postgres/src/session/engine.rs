@@ -10,7 +10,10 @@ use crate::{
 use std::{pin::pin, sync::Arc};
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::{
-    calls::CallError,
+    calls::{
+        CallError,
+        request::{Cancellation, RequestContext},
+    },
     peers::cluster::{Cluster, Route},
 };
 use tollgate_schema::ddl::Position;
@@ -143,6 +146,12 @@ impl Session {
         Ok(output)
     }
 
+    /// Starts a request that is subject to the session's `statement_timeout`.
+    pub(super) fn begin_request(&self, cancellation: &Cancellation) -> RequestContext {
+        let timeout = self.settings.statement_timeout();
+        RequestContext::new(&self.context.sql.resources, &self.caller, timeout, cancellation)
+    }
+
     fn request(&self, sql: &Sql, Arguments { values, types, batch, is_read_only }: Arguments) -> Request {
         let viewer = Viewer {
             caller: self.caller.clone(),
@@ -160,7 +169,6 @@ impl Session {
             conventions: Conventions::PostgreSql,
             time_zone: self.settings.time_zone(),
             extension: Some(catalog),
-            timeout: self.settings.statement_timeout(),
             may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
             // The query memory limit bounds the result size.
             rows_max: usize::MAX,
@@ -170,13 +178,15 @@ impl Session {
 
     async fn describe_locally(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         let request = self.request(sql, Arguments { types, ..Arguments::default() });
-        let described = sql::describe(&self.context.sql, &self.caller, request).await;
+        let context = self.begin_request(&Cancellation::default());
+        let described = sql::describe(&self.context.sql, &context, request).await;
         described.map_err(|failure| to_client_error(&failure, sql))
     }
 
     async fn execute_locally(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         let request = self.request(sql, arguments);
-        let cancellation = request.cancellation.clone();
+        let cancellation = Cancellation::default();
+        let context = self.begin_request(&cancellation);
         let cancel_request = self.registration.cancellation.notified();
         self.registration.update(|activity| {
             activity.state = "active";
@@ -192,7 +202,7 @@ impl Session {
         };
 
         let notices = request.notices.clone();
-        let mut running = pin!(sql::run(&self.context.sql, &self.caller, request));
+        let mut running = pin!(sql::run(&self.context.sql, &context, request));
 
         // Wait for the outcome even after canceling, because it may be too late to stop a write.
         let outcome = tokio::select! {
@@ -211,7 +221,7 @@ impl Session {
     }
 }
 
-fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
+pub(super) fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
     if let Reason::Call(CallError::Failed(failure)) = &failure.reason
         && let Some(exception) = &failure.exception
     {

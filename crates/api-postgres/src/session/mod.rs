@@ -8,6 +8,7 @@ mod codec;
 mod copy_in;
 mod engine;
 mod entries;
+mod parameters;
 mod remote;
 mod rows;
 mod statement;
@@ -23,7 +24,7 @@ use crate::{
     sessions::{Activity, Registration, Sessions},
     settings::Settings,
     transaction::Transaction,
-    types, value,
+    types,
 };
 use engine::Arguments;
 use rows::Cursor;
@@ -33,7 +34,7 @@ use tollgate_config::limits;
 use tollgate_node::{ports::port::ConnectionSlot, security::Caller};
 use tollgate_registry::privileges::Permission;
 use tollgate_services::sql::{BatchMode, Description};
-use tollgate_sql::{Column, Datum, SqlType};
+use tollgate_sql::{Column, Datum, SqlType, datum::bytes_of};
 use tollgate_sys::{clock, memory_pool::Reservation, offload};
 
 /// The user and database name used if the client does not specify one.
@@ -278,7 +279,7 @@ impl Session {
         match message {
             Message::Query(text) => self.query(text).await?,
             Message::Parse { name, text, types } => self.parse(name, text, types).await?,
-            Message::Bind(bind) => self.bind(bind)?,
+            Message::Bind(bind) => self.bind(bind).await?,
             Message::Describe(target) => self.describe(&target)?,
             Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await?,
             Message::Close(target) => {
@@ -418,7 +419,7 @@ impl Session {
         Ok(())
     }
 
-    fn bind(&mut self, bind: Bind<'_>) -> Result<()> {
+    async fn bind(&mut self, bind: Bind<'_>) -> Result<()> {
         let statement =
             self.statements.get(bind.statement).ok_or_else(|| unknown_statement(bind.statement))?.clone();
         let supplied = bind.values.len();
@@ -435,31 +436,8 @@ impl Session {
             bind.result_formats.check(columns.len(), "columns")?;
         }
 
-        let mut values = Vec::new();
-        let mut value_bytes = 0;
-        let zone = self.settings.time_zone();
-        for (position, (bytes, oid)) in bind.values.iter().zip(&statement.parameter_types).enumerate() {
-            if types::sql_type_of(*oid).element().is_some() {
-                // An array element takes at least two bytes, and the decoded array grows by doubling.
-                self.message_memory.try_grow(bytes.map_or(0, <[u8]>::len) * size_of::<Datum>())?;
-            }
-
-            let datum = match bytes {
-                Some(bytes) => value::read(bytes, *oid, bind.formats.get(position), &zone),
-                None => Ok(Datum::Null),
-            };
-            let named = |error: Error| Error { message: format!("${}: {error}", position + 1), ..error };
-            values.push(datum.map_err(named)?);
-            value_bytes += values[position].bytes();
-
-            // A value such as `1e999` is far larger than its text, so stop once the portal cannot be
-            // reserved.
-            if value_bytes > limits::POSTGRES_SESSION_BYTES_MAX {
-                break;
-            }
-        }
-
-        let bytes = statement.bytes + bind.result_formats.0.len() + value_bytes;
+        let values = self.decode_parameters(&statement, &bind).await?;
+        let bytes = statement.bytes + bind.result_formats.0.len() + bytes_of(&values);
         self.reserve_portal(bind.portal, bytes)?;
 
         let state = PortalState::Ready { statement, values };

@@ -10,14 +10,17 @@
 use super::state::SystemState;
 use crate::system_tables::ResultTables;
 use std::time::Duration;
-use tollgate_node::{calls::volt::SystemError, security::Caller};
+use tollgate_node::calls::{
+    request::{Lane, RequestContext},
+    volt::SystemError,
+};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
     codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, response::typed_column},
     lexer,
     types::TEXT,
 };
-use tollgate_services::sql::{self, Cancellation, Diagnostic, Request, StatementError, StatementResult};
+use tollgate_services::sql::{self, Diagnostic, Request, StatementError, StatementResult};
 use tollgate_sql::{
     Column, Conventions, Datum, ErrorKind, ResultSet, SqlError, SqlType,
     limits::{PARAMETERS_MAX, STATEMENTS_MAX},
@@ -28,23 +31,17 @@ use tollgate_sys::{memory_pool::Reservation, offload};
 /// The space reserved in a response frame for everything except the tables.
 const HEAD_BYTES_MAX: usize = 1024;
 
-/// Executes `@AdHoc` with the encoded parameter set `params`. A positive `timeout_ms` sets the query timeout.
+/// Executes `@AdHoc` with the encoded parameter set `params`.
 pub(super) async fn execute(
     state: &SystemState,
-    caller: &Caller,
+    context: &RequestContext,
     conventions: Conventions,
     params: &[u8],
-    timeout_ms: Option<i32>,
-    cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
     let (request, _memory) = decode(state, params).await?;
-    let mut request = Request { conventions, cancellation: cancellation.clone(), ..request };
-    if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
-        request.timeout = Some(Duration::from_millis(ms));
-    }
-
+    let request = Request { conventions, ..request };
     let notices = request.notices.clone();
-    let results = sql::run(&state.context.sql, caller, request).await?;
+    let results = sql::run(&state.context.sql, context, request).await?;
     let notices = std::mem::take(&mut *notices.lock());
 
     let bytes = |result: &StatementResult| match result {
@@ -67,10 +64,9 @@ pub(super) enum Subject {
 /// Returns one table per statement, with a row for each line of the query plan.
 pub(super) async fn explain(
     state: &SystemState,
-    caller: &Caller,
+    context: &RequestContext,
     subject: Subject,
     params: &[u8],
-    cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
     let (Request { text: argument, .. }, _memory) = decode(state, params).await?;
     let text = match subject {
@@ -92,7 +88,7 @@ pub(super) async fn explain(
         }
     };
 
-    let statements = state.context.sql.plan_slots.clone().run(move || {
+    let statements = context.run(Lane::Plan, move || {
         // One statement beyond the limit is enough for the text to be rejected.
         lexer::statements(&text)
             .take(STATEMENTS_MAX + 1)
@@ -100,8 +96,8 @@ pub(super) async fn explain(
             .collect::<String>()
     });
 
-    let request = Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) };
-    let description = sql::describe(&state.context.sql, caller, request).await?;
+    let request = Request::new(statements.await?);
+    let description = sql::describe(&state.context.sql, context, request).await?;
 
     let results = description.explanations.into_iter().map(|rows| StatementResult::Rows {
         is_write: false,

@@ -25,10 +25,11 @@ use crate::{
     writer::ConnectionSink,
 };
 use bytes::Bytes;
-use std::{net::SocketAddr, pin::Pin, sync::Arc};
+use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 use subscribers::Subscriber;
 use tollgate_engine::call::Arrival;
 use tollgate_node::{
+    calls::request::{Cancellation, Lane, RequestContext},
     calls::{
         forwarded,
         router::NAME_CHARS_SHOWN,
@@ -43,10 +44,7 @@ use tollgate_schema::{
     suggest::did_you_mean,
     value::Value,
 };
-use tollgate_services::{
-    sql::{Cancellation, system_procedures::SystemProcedures},
-    status::connections::ConnectionMetrics,
-};
+use tollgate_services::{sql::system_procedures::SystemProcedures, status::connections::ConnectionMetrics};
 use tollgate_sql::Conventions;
 use tollgate_sys::{clock, offload};
 
@@ -263,31 +261,30 @@ impl AsyncProcedure {
         frame: &Bytes,
         cancellation: &Cancellation,
     ) -> Result<ResultTables, SystemError> {
+        let call = Invocation::read(frame).expect("the invocation was already validated");
+        let timeout_ms = call.query_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0);
+        let timeout = timeout_ms.map(Duration::from_millis);
+        let request = &RequestContext::new(&state.context.sql.resources, caller, timeout, cancellation);
+
         match self {
-            AsyncProcedure::Statistics(request) => stats::respond(state, local, request).await,
+            AsyncProcedure::Statistics(selection) => stats::respond(state, request, local, selection).await,
             AsyncProcedure::Columns => {
                 let scope = Scope { state: state.clone(), local, subscriber: None };
-                let slots = state.context.sql.plan_slots.clone();
-                Ok(slots.run(move || scope.catalog(catalog::Selector::Columns)).await?)
+                Ok(request.run(Lane::Plan, move || scope.catalog(catalog::Selector::Columns)).await?)
             }
-            AsyncProcedure::Explain(subject) => {
-                let call = Invocation::read(frame).expect("the invocation was already validated");
-                ad_hoc::explain(state, caller, subject, call.params, cancellation).await
-            }
+            AsyncProcedure::Explain(subject) => ad_hoc::explain(state, request, subject, call.params).await,
             AsyncProcedure::AdHoc(conventions) => {
-                let call = Invocation::read(frame).expect("the invocation was already validated");
-                ad_hoc::execute(state, caller, conventions, call.params, call.query_timeout_ms, cancellation)
-                    .await
+                ad_hoc::execute(state, request, conventions, call.params).await
             }
             AsyncProcedure::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
                 record.around(operations::confirm_pause(&state.context, pause)).await
             }
-            AsyncProcedure::Quiesce => operations::quiesce(state).await,
+            AsyncProcedure::Quiesce => operations::quiesce(state, request).await,
             AsyncProcedure::SnapshotSave => {
                 caller
                     .begin_change("@SnapshotSave".to_string())
-                    .around(operations::snapshot_save(state))
+                    .around(operations::snapshot_save(state, request))
                     .await
             }
         }

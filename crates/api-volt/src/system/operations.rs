@@ -7,7 +7,13 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
-use tollgate_node::{calls::volt::SystemError, runtime::snapshot_thread::SnapshotFailure};
+use tollgate_node::{
+    calls::{
+        request::{Lane, RequestContext},
+        volt::SystemError,
+    },
+    runtime::snapshot_thread::SnapshotFailure,
+};
 use tollgate_schema::codec::status::Status;
 
 /// Pauses or resumes writes. A pause lasts until writes are resumed or all nodes have stopped.
@@ -34,19 +40,24 @@ pub(super) async fn confirm_pause(context: &SystemContext, pause: bool) -> Resul
 /// Waits until all acknowledged and in-flight transactions are committed and durable. This works by taking a
 /// read snapshot of every partition, because a snapshot is returned only after the transactions in it are
 /// durable.
-pub(super) async fn quiesce(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
+pub(super) async fn quiesce(
+    state: &Arc<SystemState>,
+    request: &RequestContext,
+) -> Result<ResultTables, SystemError> {
     let context = state.context.clone();
     let timeout = Duration::from_millis(limits::QUIESCE_MAX_MS);
-    let outcome =
-        state.context.sql.slots.clone().run(move || context.executors.freeze_all(timeout).map(drop)).await?;
+    let outcome = request.run(Lane::Query, move || context.executors.freeze_all(timeout).map(drop)).await?;
     outcome.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
 }
 
 /// Takes a snapshot and waits for it to complete. The call's parameters are ignored, because snapshots are
 /// always written to the data directory.
-pub(super) async fn snapshot_save(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
+pub(super) async fn snapshot_save(
+    state: &Arc<SystemState>,
+    request: &RequestContext,
+) -> Result<ResultTables, SystemError> {
     let context = state.context.clone();
-    let outcome = state.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
+    let outcome = request.run(Lane::Query, move || context.snapshots.take()).await?;
     if let Err(error @ SnapshotFailure::Stopped) = outcome {
         return Err(unavailable(&error.into()));
     }

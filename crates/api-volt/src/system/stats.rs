@@ -21,7 +21,10 @@ use std::{
 };
 use tollgate_engine::counters::{self, Counters};
 use tollgate_node::{
-    calls::volt::SystemError,
+    calls::{
+        request::{Lane, RequestContext},
+        volt::SystemError,
+    },
     peers::{link::Link, relay::Service},
 };
 use tollgate_registry::Registry;
@@ -43,6 +46,7 @@ const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Returns this node's rows, followed by those of the reachable peers in host ID order.
 pub(super) async fn respond(
     state: &Arc<SystemState>,
+    context: &RequestContext,
     local: SocketAddr,
     request: Request,
 ) -> Result<ResultTables, SystemError> {
@@ -54,7 +58,6 @@ pub(super) async fn respond(
     };
     others.sort_by_key(|node| node.host_id);
 
-    let slots = state.context.sql.slots.clone();
     let state = state.clone();
     let write = move || {
         let cluster = info::cluster(&state, local);
@@ -66,15 +69,15 @@ pub(super) async fn respond(
             .fold(tables_of(&gather(&state, request)), |all, node| all.with_rows_of(&tables_of(node)))
     };
 
-    Ok(slots.run(write).await?)
+    Ok(context.run(Lane::Query, write).await?)
 }
 
 /// Sends this node's statistics to a peer, which has already authorized the caller.
 pub async fn serve_peer_statistics(state: Arc<SystemState>, stream: Stream) -> anyhow::Result<()> {
     let mut link = Link::new(stream);
-    let slots = state.context.sql.slots.clone();
     let request = tokio::time::timeout(PEER_REQUEST_TIMEOUT, link.receive_json()).await??;
-    Ok(link.send_json(&slots.run(move || gather(&state, request)).await?).await?)
+    let statistics = tokio::task::spawn_blocking(move || gather(&state, request)).await?;
+    Ok(link.send_json(&statistics).await?)
 }
 
 /// Collects this node's statistics for `request`. Blocks for up to `REFRESH_MAX` if it needs the executors.

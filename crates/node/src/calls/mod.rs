@@ -7,17 +7,17 @@
 //! - [`schema_change`] applies schema changes.
 //! - [`models`] uploads, loads and removes model files.
 //! - [`latency`] records call latency.
-//! - [`slots`] provides admission control for slow work that runs alongside calls.
+//! - [`request`] limits and measures the work of SQL and other requests that run alongside calls.
 //! - [`forwarded`] runs a forwarded request exactly once.
 
 pub mod change_control;
 pub mod forwarded;
 pub mod latency;
 pub mod models;
+pub mod request;
 pub mod router;
 pub mod schema_change;
 pub mod single;
-pub mod slots;
 pub mod stream_read;
 pub mod system;
 pub mod volt;

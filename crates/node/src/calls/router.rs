@@ -13,12 +13,12 @@ use crate::runtime::{
 use parking_lot::RwLock;
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 use tokio::sync::Semaphore;
 use tollgate_config::limits;
 use tollgate_engine::{
-    call::{Batch, PartitionId, Target},
+    call::{Batch, Call, PartitionId, Target},
     submission::Submission,
 };
 use tollgate_procedures::{
@@ -82,6 +82,8 @@ pub struct CallRouter {
     paused: AtomicBool,
     stopping: AtomicBool,
     round_robin: AtomicUsize,
+    /// An upper bound on the arrival time of the latest client call, in [`Batch::received_us`] units.
+    last_call_us: AtomicU64,
     token_key: OnceLock<TokenKey>,
     misspelling_logs: RwLock<std::collections::BTreeMap<String, ThrottledLog>>,
 }
@@ -98,6 +100,7 @@ impl CallRouter {
             paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             round_robin: AtomicUsize::new(0),
+            last_call_us: AtomicU64::new(0),
             token_key: OnceLock::new(),
             misspelling_logs: RwLock::default(),
         }
@@ -334,9 +337,25 @@ impl CallRouter {
         self.backpressure.delay_max()
     }
 
+    /// Returns whether a client has called a procedure since `time_us`, give or take a millisecond.
+    pub(super) fn has_calls_since(&self, time_us: u64) -> bool {
+        self.last_call_us.load(Ordering::Relaxed) > time_us
+    }
+
+    fn record_arrival(&self, batch: &Batch) {
+        // All network threads share the value, so it is written at most once per interval.
+        const INTERVAL_US: u64 = 1_000;
+
+        let is_client_call = |call: &Call| !self.registry.get().get(call.procedure).procedure.internal;
+        if !self.has_calls_since(batch.received_us) && batch.calls.first().is_some_and(is_client_call) {
+            self.last_call_us.fetch_max(batch.received_us + INTERVAL_US, Ordering::Relaxed);
+        }
+    }
+
     /// Submits a batch to the executors. Waits while their queue is full, which applies backpressure to the
     /// client's socket.
     pub async fn submit(&self, mut batch: Batch, run_on: RunOn) -> Result<(), AdmissionError> {
+        self.record_arrival(&batch);
         if self.backpressure.is_active()
             && batch.calls.iter().any(|call| !self.registry.get().get(call.procedure).procedure.read_only)
         {

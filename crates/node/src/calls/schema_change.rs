@@ -10,6 +10,7 @@ pub use builds::Backfill;
 
 use super::{
     CallError, forwarded, models,
+    request::{RequestContext, Submission},
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
@@ -49,6 +50,10 @@ use tollgate_rules::{
     model::Ruleset,
     model_store::ModelSet,
     tiering,
+};
+use tollgate_scalar::{
+    SqlError,
+    budget::{interrupt, interruptible},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
@@ -129,6 +134,9 @@ pub enum SchemaRejection {
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]
     Call(#[from] CallError),
+    /// The request was canceled or timed out before the change committed.
+    #[error(transparent)]
+    Canceled(#[from] SqlError),
 }
 
 impl SchemaChanges {
@@ -162,12 +170,13 @@ impl SchemaChanges {
 
     /// Applies DDL and returns its warnings.
     ///
-    /// The change runs to completion even if the caller is canceled, because dependents must be notified. If
-    /// `four_eyes` is set, DDL that changes a pack is rejected. `inspect` receives the catalogs before and
-    /// after the change, and can reject it.
+    /// The timeout and cancellation of `request` apply until the change starts to commit. If `four_eyes` is
+    /// set, DDL that changes a pack is rejected. `inspect` receives the catalogs before and after the change,
+    /// and can reject it.
     pub async fn apply_ddl(
         self: &Arc<Self>,
         ddl::Input { text, dialect }: ddl::Input<'_>,
+        request: Option<&RequestContext>,
         four_eyes: bool,
         inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRejection> + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
@@ -191,7 +200,11 @@ impl SchemaChanges {
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
 
-        Ok(self.apply_plan(plan).await?.warnings)
+        let Some(submission) = request.map(Submission::new) else {
+            return Ok(self.apply_plan(plan).await?.warnings);
+        };
+        let applied = submission.outcome(self.spawn_change(Box::new(plan), Some(submission.clone()))).await?;
+        Ok(applied?.warnings)
     }
 
     /// Loads the models that the `CREATE PACK` statements in `text` reference.
@@ -236,16 +249,28 @@ impl SchemaChanges {
         self: &Arc<Self>,
         build_change: impl FnOnce(&Registry, i64) -> PlanResult + Send + 'static,
     ) -> Result<Applied, SchemaRejection> {
+        self.spawn_change(Box::new(build_change), None).await
+    }
+
+    async fn spawn_change(
+        self: &Arc<Self>,
+        build_change: ChangeBuilder,
+        submission: Option<Arc<Submission>>,
+    ) -> Result<Applied, SchemaRejection> {
         // A separate task survives the caller's cancellation, so a committed change is always announced.
         let changes = self.clone();
         tokio::spawn(forwarded::scope(forwarded::current(), async move {
-            changes.change(Box::new(build_change)).await
+            changes.change(build_change, submission).await
         }))
         .await
         .unwrap_or_else(|_| Err(internal_error()))
     }
 
-    async fn change(&self, build_change: ChangeBuilder) -> Result<Applied, SchemaRejection> {
+    async fn change(
+        &self,
+        build_change: ChangeBuilder,
+        submission: Option<Arc<Submission>>,
+    ) -> Result<Applied, SchemaRejection> {
         let _guard = self.change_lock.lock().await;
         let started = clock::now();
         let leader_epoch = self.replication.leadership().leader_epoch;
@@ -260,6 +285,7 @@ impl SchemaChanges {
             board: self.board.clone(),
             disk_rows_max: self.disk_rows_max,
             partitions: self.router.ring().partitions(),
+            submission: submission.clone(),
         };
 
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
@@ -280,6 +306,10 @@ impl SchemaChanges {
         // If another node led in the meantime, the prepared tables may lack its writes.
         if self.replication.leadership().leader_epoch != leader_epoch {
             return Err(CallError::from(AdmissionError::NoLeader(0)).into());
+        }
+
+        if let Some(submission) = submission {
+            submission.start()?;
         }
 
         let deployments = change.deployments().to_vec();
@@ -580,6 +610,7 @@ struct Planner {
     board: Arc<StatusBoard>,
     disk_rows_max: u64,
     partitions: u16,
+    submission: Option<Arc<Submission>>,
 }
 
 impl Planner {
@@ -677,7 +708,19 @@ impl Planner {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
 
-        tollgate_storage::tier::DiskError::catch(|| change.prepare(partition, view.rows, pause))
+        let mut rows = 0_u32;
+        let mut step = || {
+            pause();
+            rows = rows.wrapping_add(1);
+            if rows.is_multiple_of(256)
+                && let Some(Err(canceled)) = self.submission.as_deref().map(Submission::check)
+            {
+                interrupt(canceled);
+            }
+        };
+
+        let prepare = || change.prepare(partition, view.rows, &mut step);
+        interruptible(|| tollgate_storage::tier::DiskError::catch(prepare))?
             .map_err(|error| CallError::Failed(Failure::new(FailureKind::Unavailable, error.to_string())))?
             .map_err(SchemaRejection::Change)
     }

@@ -3,6 +3,7 @@
 use super::{
     CallError,
     latency::Latency,
+    request::{RequestContext, Submission},
     router::{AdmissionError, CallRouter},
 };
 use crate::runtime::mailbox::RunOn;
@@ -15,9 +16,10 @@ use std::sync::{
 use tokio::sync::oneshot;
 use tollgate_engine::{
     call::{Arrival, Batch, Call, PayloadKind, ReplySink},
-    failure::{FailedCall, Failure},
+    failure::{FailedCall, Failure, FailureKind},
 };
 use tollgate_registry::registry::ProcedureId;
+use tollgate_scalar::SqlError;
 use tollgate_sys::clock;
 
 /// A procedure call to submit.
@@ -64,6 +66,39 @@ impl SingleCall<'_> {
         router: &CallRouter,
         latency: &Arc<Latency>,
     ) -> Result<Pending, AdmissionError> {
+        self.enqueue(router, latency, None).await
+    }
+
+    /// Runs the call on behalf of `request`, whose timeout and cancellation interrupt it.
+    ///
+    /// # Errors
+    ///
+    /// The outer error means that the call was canceled and had no effect.
+    pub async fn run_for(
+        self,
+        request: &RequestContext,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+    ) -> Result<Result<Reply, CallError>, SqlError> {
+        let submission = Submission::new(request);
+        let call = async {
+            let pending = self.prepare(router)?.enqueue(router, latency, Some(submission.clone())).await?;
+            pending.reply().await
+        };
+
+        let reply = submission.outcome(call).await?;
+        if let Err(CallError::Failed(Failure { kind: FailureKind::Interrupted, .. })) = reply {
+            submission.check()?;
+        }
+        Ok(reply)
+    }
+
+    async fn enqueue(
+        self,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+        submission: Option<Arc<Submission>>,
+    ) -> Result<Pending, AdmissionError> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
@@ -90,6 +125,7 @@ impl SingleCall<'_> {
             sender: Mutex::new(Some(sender)),
             is_repeated: AtomicBool::new(false),
             latency: latency.clone(),
+            submission,
         };
 
         let batch = Batch {
@@ -117,6 +153,7 @@ struct Sink {
     sender: Mutex<Option<oneshot::Sender<Result<Reply, Failure>>>>,
     is_repeated: AtomicBool,
     latency: Arc<Latency>,
+    submission: Option<Arc<Submission>>,
 }
 
 impl ReplySink for Sink {
@@ -136,6 +173,10 @@ impl ReplySink for Sink {
             // The caller may have been canceled.
             let _ = sender.send(reply);
         }
+    }
+
+    fn cancellation(&self) -> Option<String> {
+        self.submission.as_ref()?.start().err().map(|error| error.message)
     }
 
     fn on_duplicate(&self, _handle: i64) {

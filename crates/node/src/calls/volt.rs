@@ -2,7 +2,7 @@
 
 use super::router::CallRouter;
 use crate::{
-    calls::{CallError, router::AdmissionError, slots::SlotError},
+    calls::{CallError, request::SlotError, router::AdmissionError},
     security::{Caller, PermissionDenied},
 };
 use std::sync::Arc;
@@ -111,6 +111,7 @@ impl From<SlotError> for SystemError {
     fn from(error: SlotError) -> SystemError {
         match error {
             SlotError::Busy => SystemError { status: Status::ServerUnavailable, text: error.to_string() },
+            SlotError::Interrupted(error) => Failure::new(FailureKind::Statement, error.to_string()).into(),
             SlotError::Panic(text) => SystemError {
                 status: Status::UnexpectedFailure,
                 text: format!("VOLTDB ERROR: UNEXPECTED FAILURE\n  {text}"),

@@ -6,7 +6,7 @@
 
 use super::{
     Job, Reason, Request, Scope, SqlService, StatementResult, access, plan_within_budget, prove_leadership,
-    watch::Watch, write,
+    write,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 use tollgate_config::limits;
-use tollgate_node::{calls::slots::run_at_low_priority, security::Caller};
+use tollgate_node::calls::request::{Lane, RequestContext};
 use tollgate_sql::{
     Datum, ErrorKind, PlanBudget, PlanContext, Random, Script, SqlError, SqlType, Statement, plan,
 };
@@ -170,14 +170,14 @@ impl Batch {
 /// Plans a batch against the current schema and runs it.
 pub(super) async fn attempt(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Arc<Request>,
     batch: Arc<Batch>,
 ) -> Result<Vec<StatementResult>, Reason> {
+    let caller = context.caller();
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
-    let watch = Watch::new(service, &request, caller.clone());
-    let planned = plan_within_budget(service, watch.clone(), {
+    let planned = plan_within_budget(service, context, {
         let request = request.clone();
         let batch = batch.clone();
         let caller = caller.clone();
@@ -193,10 +193,11 @@ pub(super) async fn attempt(
     }
 
     let mut statements = statements??;
+    context.restart_running_time();
     let job = Job {
         service: service.clone(),
         catalog,
-        watch: watch.after_planning(),
+        context: context.clone(),
         now_us: batch.trial.map_or_else(clock::wall_us, |trial| trial.now_us),
     };
     if batch.mode != BatchMode::Load {
@@ -208,7 +209,7 @@ pub(super) async fn attempt(
         _ => return Ok(vec![StatementResult::Change { rows: 0 }]),
     };
 
-    job.watch.exclude_wait(Duration::from_millis(limits::BULK_LOAD_EXTRA_MS));
+    context.exclude_wait(Duration::from_millis(limits::BULK_LOAD_EXTRA_MS));
     let bytes_max = if service.cluster.is_some() {
         limits::CLUSTER_BULK_LOAD_BYTES_MAX
     } else {
@@ -217,7 +218,7 @@ pub(super) async fn attempt(
 
     let encode = move || {
         // The monitor owns the reservation for the encoded rows.
-        let mut monitor = job.monitor();
+        let mut monitor = job.context.monitor();
         let load = insert.into_bulk_load(
             batch.entries(),
             bytes_max,
@@ -228,6 +229,8 @@ pub(super) async fn attempt(
         (load, monitor, job)
     };
 
-    let (load, _row_memory, job) = service.slots.clone().run(move || run_at_low_priority(encode)).await??;
+    let encoder = context.clone();
+    let (load, _row_memory, job) =
+        context.run(Lane::Query, move || encoder.run_at_low_priority(encode)).await??;
     write::run(job, vec![Statement::Write(load?)], request).await
 }

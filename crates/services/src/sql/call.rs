@@ -1,17 +1,16 @@
 //! The CALL statement. It evaluates its arguments and then submits an ordinary procedure call, so it needs
 //! permission to call the procedure rather than permission to run SQL.
 
-use super::{
-    Description, Reason, Request, SqlService, StatementResult, plan_within_budget, prove_leadership,
-    watch::Watch,
-};
+use super::{Description, Reason, Request, SqlService, StatementResult, prove_leadership};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
 use tollgate_engine::failure::{Failure, FailureKind};
-use tollgate_node::{
-    calls::{CallError, router::AdmissionError, single::SingleCall},
-    security::Caller,
+use tollgate_node::calls::{
+    CallError,
+    request::{Lane, Monitor, RequestContext, with_work_limit},
+    router::AdmissionError,
+    single::SingleCall,
 };
 use tollgate_procedures::{
     Procedure,
@@ -43,10 +42,10 @@ pub(super) fn is_call(text: &str) -> bool {
 /// Returns the placeholder types, and the columns of the procedure's last result set if they are known.
 pub(super) async fn describe(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Request,
 ) -> Result<Description, Reason> {
-    with_plan(service, caller, Arc::new(request), false, |_, procedure, plan| {
+    with_plan(service, context, Arc::new(request), false, |_, procedure, plan, _| {
         let columns = match &procedure.signature {
             Some(signature) if signature.output.is_empty() => {
                 signature.result_sets.last().cloned().unwrap_or_default()
@@ -68,13 +67,11 @@ pub(super) async fn describe(
 /// Calls the procedure, and returns its result sets.
 pub(super) async fn run(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Request,
 ) -> Result<Vec<StatementResult>, Reason> {
     let request = Arc::new(request);
-    let watch = Watch::new(service, &request, caller.clone());
-    let mut monitor = watch.monitor(service.memory_pool.reservation());
-    let bind = move |id, procedure: &Arc<Procedure>, plan: CallPlan| {
+    let bind = |id, procedure: &Arc<Procedure>, plan: CallPlan, monitor: Monitor<'_>| {
         let mut environment = Environment {
             parameters: &[],
             now_us: clock::wall_us(),
@@ -82,19 +79,22 @@ pub(super) async fn run(
             clock: Some(&super::CLOCK),
             ring: None,
             memory_bytes: limits::QUERY_BYTES_MAX,
-            watch: &mut monitor,
+            watch: monitor,
         };
 
         let row = plan.arguments.execute(Partitions::Stores(&[]), &mut environment, 1)?.rows.remove(0);
         Ok((id, procedure.clone(), encode(procedure, plan.positions, row)?))
     };
 
-    let (id, procedure, parameters) = with_plan(service, caller, request.clone(), true, bind).await?;
-    watch.check()?;
+    let (id, procedure, parameters) = with_plan(service, context, request.clone(), true, bind).await?;
+    context.check()?;
 
     let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
-    let pending = call.submit(&service.router, &service.latency).await.map_err(rejection)?;
-    let reply = pending.reply().await;
+    let reply = call.run_for(context, &service.router, &service.latency).await?;
+    if let Err(CallError::Refused(error)) = reply {
+        return Err(rejection(error));
+    }
+
     if !procedure.read_only {
         service.views.invalidate();
     }
@@ -113,19 +113,23 @@ pub(super) async fn run(
 }
 
 /// Resolves, authorizes and plans the call off the network thread, and passes the plan to `finish` there.
+///
+/// The first attempt has a work limit, so that payments do not wait for a CALL with slow arguments. Such a
+/// call starts over in the queue for table scans.
 async fn with_plan<T: Send + 'static>(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Arc<Request>,
     will_run: bool,
-    finish: impl FnOnce(ProcedureId, &Arc<Procedure>, CallPlan) -> Result<T, SqlError> + Send + 'static,
+    finish: fn(ProcedureId, &Arc<Procedure>, CallPlan, Monitor<'_>) -> Result<T, SqlError>,
 ) -> Result<T, Reason> {
-    let watch = Watch::new(service, &request, caller.clone());
     let router = service.router.clone();
-    let caller = caller.clone();
+    let planner = context.clone();
 
-    let plan = move |budget: &PlanBudget| -> Result<T, Reason> {
-        let script = Script::parse_as(&request.text, request.conventions, budget)?.expect("CALL is not DDL");
+    let plan = move |rows_max: usize| -> Result<T, Reason> {
+        let caller = planner.caller();
+        let budget = PlanBudget::new(with_work_limit(rows_max, planner.monitor()));
+        let script = Script::parse_as(&request.text, request.conventions, &budget)?.expect("CALL is not DDL");
         let call = ProcedureCall::new(&script)?;
         let id = router.admit(&call.name()).map_err(rejection)?;
         let registry = router.registry();
@@ -151,10 +155,18 @@ async fn with_plan<T: Send + 'static>(
             ..PlanContext::new(&no_tables)
         };
 
-        Ok(finish(id, procedure, call.plan(&parameters(procedure), &context)?)?)
+        let plan = call.plan(&parameters(procedure), &context)?;
+        Ok(finish(id, procedure, plan, &mut with_work_limit(rows_max, planner.monitor()))?)
     };
 
-    let outcome = plan_within_budget(service, watch, move |budget| Ok(plan(budget))).await?.0?;
+    let first_attempt = plan.clone();
+    let mut outcome =
+        context.run(Lane::Call, move || first_attempt(limits::TABLELESS_QUERY_ROWS_MAX)).await?;
+    if let Err(Reason::Statement(SqlError { kind: ErrorKind::Limit, .. })) = outcome {
+        let runner = context.clone();
+        outcome = context.run(Lane::Query, move || runner.run_at_low_priority(|| plan(usize::MAX))).await??;
+    }
+
     if outcome.is_err() {
         prove_leadership(service).await?;
     }

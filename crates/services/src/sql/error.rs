@@ -3,7 +3,7 @@
 use std::fmt;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_node::{
-    calls::{CallError, schema_change::SchemaRejection, slots::SlotError, volt::SystemError},
+    calls::{CallError, request::SlotError, schema_change::SchemaRejection, volt::SystemError},
     security::PermissionDenied,
 };
 use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
@@ -38,7 +38,7 @@ pub enum Reason {
     Call(#[from] CallError),
     /// The work queue is full, or the work panicked.
     #[error(transparent)]
-    Slot(#[from] SlotError),
+    Slot(SlotError),
     /// No snapshot or no memory is available; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
@@ -50,6 +50,15 @@ impl From<SqlError> for Reason {
             Reason::Unavailable(error.message)
         } else {
             Reason::Statement(error)
+        }
+    }
+}
+
+impl From<SlotError> for Reason {
+    fn from(error: SlotError) -> Reason {
+        match error {
+            SlotError::Interrupted(error) => error.into(),
+            error => Reason::Slot(error),
         }
     }
 }

@@ -11,7 +11,6 @@ mod call;
 mod error;
 mod read;
 pub mod system_procedures;
-mod watch;
 mod write;
 
 pub use access::readable_views;
@@ -19,7 +18,6 @@ pub use batch::{Batch, BatchEntry, BatchMode, BatchStatement, Trial};
 pub use call::Notices;
 pub use error::{Reason, StatementError};
 pub use tollgate_procedures::plpgsql::Diagnostic;
-pub use watch::Cancellation;
 
 use crate::status::snapshot_cache::SnapshotCache;
 use std::{sync::Arc, time::Duration};
@@ -30,9 +28,9 @@ use tollgate_node::{
         change_control::ChangeControl,
         forwarded,
         latency::Latency,
+        request::{Lane, RequestContext, RequestResources},
         router::CallRouter,
         schema_change::{SchemaChanges, SchemaRejection},
-        slots::Slots,
     },
     peers::cluster::Cluster,
     runtime::{
@@ -51,13 +49,12 @@ use tollgate_schema::{
 };
 use tollgate_sql::{
     Clock, Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
-    Random, ResultSet, Script, SqlError, SqlType, Statement, Usage, system_view::SystemView,
+    Random, ResultSet, Script, SqlError, SqlType, Statement, system_view::SystemView,
 };
 use tollgate_sys::{
     clock,
     memory_pool::{MemoryPool, Reservation},
 };
-use watch::Watch;
 
 /// The dependencies and shared state of SQL execution.
 pub struct SqlService {
@@ -70,12 +67,7 @@ pub struct SqlService {
     pub memory_pool: MemoryPool,
     pub schema_changes: Arc<SchemaChanges>,
     pub change_control: ChangeControl,
-    /// Limits concurrent table scans and other slow work.
-    pub slots: Arc<Slots>,
-    /// Limits concurrent SQL planning, which does not queue behind `slots`.
-    pub plan_slots: Arc<Slots>,
-    /// The limit on [`Request::timeout`], or 0 for none.
-    pub timeout_max_ms: u64,
+    pub resources: Arc<RequestResources>,
     pub views: Arc<SnapshotCache>,
 }
 
@@ -93,8 +85,6 @@ pub struct Request {
     /// The session time zone, which only PostgreSQL conventions use.
     pub time_zone: tollgate_sql::postgres::TimeZone,
     pub extension: Option<Arc<dyn Extension>>,
-    /// The caller's timeout for each group of statements. It replaces [`limits::QUERY_MAX_MS`].
-    pub timeout: Option<Duration>,
     /// Whether table scans may use relaxed consistency. Earlier SQL writes are always visible.
     ///
     /// A scan may then share a snapshot that is up to [`limits::VIEW_AGE_MAX_MS`] old, or read each partition
@@ -107,7 +97,6 @@ pub struct Request {
     pub is_read_only: bool,
     /// The maximum number of result rows. A query that returns more fails.
     pub rows_max: usize,
-    pub cancellation: Cancellation,
     /// Receives the notices of a CALL, even if it fails.
     pub notices: Notices,
 }
@@ -123,12 +112,10 @@ impl Request {
             conventions: Conventions::VoltDb,
             time_zone: tollgate_sql::postgres::TimeZone::UTC,
             extension: None,
-            timeout: None,
             may_be_stale: false,
             copy: None,
             is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
-            cancellation: Cancellation::default(),
             notices: Notices::default(),
         }
     }
@@ -235,27 +222,26 @@ async fn prove_leadership(service: &SqlService) -> Result<(), Reason> {
 }
 
 /// Runs a script and returns one result per statement. All statements are authorized before any is executed.
+/// The timeout of `context` applies to each group of statements.
 ///
 /// # Errors
 ///
 /// Returns the first failure, with the number of statements that completed before it.
 pub async fn run(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Request,
 ) -> Result<Vec<StatementResult>, StatementError> {
     if call::is_call(&request.text) {
-        return Ok(call::run(service, caller, request).await?);
+        return Ok(call::run(service, context, request).await?);
     }
 
-    caller.require(Permission::SqlRead, "run SQL queries")?;
-    let began = clock::now();
-    let timeout = request.timeout;
-    let mut request = Arc::new(request);
+    context.caller().require(Permission::SqlRead, "run SQL queries")?;
+    let request = Arc::new(request);
     let mut attempts = 1;
 
     loop {
-        match attempt(service, caller, request.clone()).await {
+        match attempt(service, context, request.clone()).await {
             Err(StatementError { reason: Reason::Statement(error), has_written: false, .. })
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
@@ -264,7 +250,7 @@ pub async fn run(
                 if request.copy.is_some() {
                     tokio::time::sleep(Duration::from_millis(2 * limits::EXECUTOR_TICK_MS)).await;
                 }
-                Arc::make_mut(&mut request).timeout = timeout.map(|all| all.saturating_sub(began.elapsed()));
+                context.restart_running_time();
             }
             outcome => return outcome,
         }
@@ -274,17 +260,17 @@ pub async fn run(
 /// Plans a script against the current schema and runs it.
 async fn attempt(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, StatementError> {
     if let Some(batch) = request.batch.clone() {
-        return Ok(batch::attempt(service, caller, request, batch).await?);
+        return Ok(batch::attempt(service, context, request, batch).await?);
     }
 
+    let caller = context.caller();
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
-    let watch = Watch::new(service, &request, caller.clone());
-    let planned = plan_within_budget(service, watch.clone(), {
+    let planned = plan_within_budget(service, context, {
         let request = request.clone();
         let service = service.clone();
         move |budget| plan_groups(&request, &scope, &service, budget)
@@ -314,8 +300,7 @@ async fn attempt(
     let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
         let record = caller.begin_change("DDL".to_string());
-        let warnings =
-            record.clone().around(change_schema(service, caller.clone(), record, &request)).await?;
+        let warnings = record.clone().around(change_schema(service, context, record, &request)).await?;
         return Ok(vec![StatementResult::SchemaChange { warnings }]);
     };
 
@@ -327,15 +312,17 @@ async fn attempt(
     let mut results = Vec::new();
     let mut has_written = false;
     for group in groups {
+        // The caller's timeout for the first group includes planning.
+        if results.is_empty() {
+            context.restart_running_time();
+        } else {
+            context.restart_timeout();
+        }
+
         let job = Job {
             service: service.clone(),
             catalog: catalog.clone(),
-            // The caller's timeout for the first group includes planning.
-            watch: if results.is_empty() {
-                watch.after_planning()
-            } else {
-                Watch::new(service, &request, caller.clone())
-            },
+            context: context.clone(),
             now_us: clock::wall_us(),
         };
 
@@ -369,17 +356,13 @@ async fn attempt(
 /// Runs `plan` off the network thread. Returns its outcome, and the reservation for the plans that it made.
 async fn plan_within_budget<T: Send + 'static>(
     service: &SqlService,
-    watch: Watch,
+    context: &RequestContext,
     plan: impl FnOnce(&PlanBudget) -> Result<T, SqlError> + Send + 'static,
 ) -> Result<(Result<T, SqlError>, Reservation), Reason> {
-    let pool = service.memory_pool.clone();
-    let queued = clock::now();
-    let deadline = watch.clone();
+    let monitor = context.monitor();
+    let mut memory = service.memory_pool.reservation();
     let work = move || {
-        watch.exclude_wait(queued.elapsed());
-        let budget = PlanBudget::new(watch.monitor(pool.reservation()));
-        let mut memory = pool.reservation();
-
+        let budget = PlanBudget::new(monitor);
         let outcome = plan(&budget);
         if outcome.is_ok() {
             memory.force_resize(budget.bytes());
@@ -387,44 +370,43 @@ async fn plan_within_budget<T: Send + 'static>(
         (outcome, memory)
     };
 
-    Ok(deadline.within_timeout(service.plan_slots.clone().run(work)).await??)
+    Ok(context.run(Lane::Plan, work).await?)
 }
 
 /// Plans a script without running it or binding `values`. DDL has no parameters or result columns.
 pub async fn describe(
     service: &Arc<SqlService>,
-    caller: &Caller,
+    context: &RequestContext,
     request: Request,
 ) -> Result<Description, StatementError> {
     if call::is_call(&request.text) {
-        return Ok(call::describe(service, caller, request).await?);
+        return Ok(call::describe(service, context, request).await?);
     }
 
+    let caller = context.caller();
     caller.require(Permission::SqlRead, "run SQL queries")?;
     let scope = Scope::new(service, caller);
-    let described =
-        plan_within_budget(service, Watch::new(service, &request, caller.clone()), move |budget| {
-            let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else {
-                return Ok(Description::default());
-            };
+    let described = plan_within_budget(service, context, move |budget| {
+        let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else {
+            return Ok(Description::default());
+        };
 
-            let Plans { statements, parameters } =
-                tollgate_sql::plan(&script, &request.plan_context(&scope))?;
-            let columns = statements.last().and_then(Statement::columns).map(<[Column]>::to_vec);
-            let explanations = statements
-                .iter()
-                .filter_map(|statement| match statement {
-                    Statement::Query(query) => query.explanation().cloned(),
-                    Statement::Write(_) => None,
-                })
-                .collect();
-
-            Ok::<_, SqlError>(Description {
-                parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
-                columns,
-                explanations,
+        let Plans { statements, parameters } = tollgate_sql::plan(&script, &request.plan_context(&scope))?;
+        let columns = statements.last().and_then(Statement::columns).map(<[Column]>::to_vec);
+        let explanations = statements
+            .iter()
+            .filter_map(|statement| match statement {
+                Statement::Query(query) => query.explanation().cloned(),
+                Statement::Write(_) => None,
             })
-        });
+            .collect();
+
+        Ok::<_, SqlError>(Description {
+            parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
+            columns,
+            explanations,
+        })
+    });
 
     let (described, _plan_memory) = described.await?;
     if described.is_err() {
@@ -486,7 +468,7 @@ struct Job {
     service: Arc<SqlService>,
     /// The catalog that the statements were planned against.
     catalog: Arc<Catalog>,
-    watch: Watch,
+    context: RequestContext,
     /// The value of `NOW`. It is not the transaction's timestamp, because the search for rows may precede the
     /// transaction.
     now_us: i64,
@@ -501,11 +483,6 @@ fn random() -> Random {
 }
 
 impl Job {
-    /// Returns a progress callback with a memory reservation of its own.
-    fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
-        self.watch.monitor(self.service.memory_pool.reservation())
-    }
-
     /// Fails with a conflict if the catalog has changed since planning.
     fn check_catalog(&self, current: &Arc<Catalog>) -> Result<(), SqlError> {
         if Arc::ptr_eq(&self.catalog, current) || self.catalog == *current {
@@ -527,7 +504,7 @@ fn may_depend_on_time_zone(text: &str) -> bool {
 /// so setup scripts can be rerun.
 async fn change_schema(
     service: &SqlService,
-    caller: Caller,
+    context: &RequestContext,
     record: ChangeRecord,
     Request { text, conventions, time_zone, .. }: &Request,
 ) -> Result<Vec<String>, Reason> {
@@ -542,17 +519,15 @@ async fn change_schema(
 
     let catalog = service.router.registry().catalog().clone();
     let ddl_text = text.to_string();
-    let difference = service
-        .plan_slots
-        .clone()
-        .run(move || ddl::difference(&catalog, ddl::Input { text: &ddl_text, dialect }))
-        .await?;
+    let compare = move || ddl::difference(&catalog, ddl::Input { text: &ddl_text, dialect });
+    let difference = context.run(Lane::Plan, compare).await?;
     let Some(difference) = difference? else {
         service.schema_changes.confirm().await?;
         return Ok(Vec::new());
     };
 
     service.change_control.require_upgrade_complete()?;
+    let caller = context.caller().clone();
     let planned = record.clone();
     let statements = text.to_string();
     let inspect = move |before: &Catalog, after: &Catalog| {
@@ -570,7 +545,12 @@ async fn change_schema(
 
     let outcome = service
         .schema_changes
-        .apply_ddl(ddl::Input { text, dialect }, service.change_control.requires_four_eyes(), inspect)
+        .apply_ddl(
+            ddl::Input { text, dialect },
+            Some(context),
+            service.change_control.requires_four_eyes(),
+            inspect,
+        )
         .await;
     if let Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
@@ -599,6 +579,7 @@ async fn change_schema(
             Err(error.into())
         }
         Err(SchemaRejection::Call(error)) if error.is_temporary() => Err(error.into()),
+        Err(SchemaRejection::Canceled(error)) => Err(error.into()),
         Err(error) => Err(error.into()),
     }
 }

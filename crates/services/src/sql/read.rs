@@ -3,31 +3,27 @@
 //! Key and index lookups run in the partitions like procedure calls and need no snapshot. Table scans, and
 //! lookups that exceed their work limit, run on read snapshots on a low-priority thread.
 
-use super::{
-    CLOCK, Job, Reason, Request, StatementResult, random,
-    watch::{budget, charge},
-};
+use super::{CLOCK, Job, Reason, Request, StatementResult, random};
 use crate::status::snapshot_cache::Snapshots;
 use anyhow::Context as _;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use std::{cell::Cell, ops::Range, sync::Arc, time::Duration};
 use tollgate_config::limits;
 use tollgate_engine::call::PartitionId;
 use tollgate_node::{
-    calls::{slots::run_at_low_priority, system},
+    calls::request::{Access, Lane, Monitor, TransactionOptions, with_work_limit},
     runtime::executors::LocalCopy,
-};
-use tollgate_procedures::{
-    Abort,
-    tasks::{ReadTaskEverywhere, ReadTaskInPartition, Task},
 };
 use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
     Clock, Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet, SnapshotSource, SqlError,
     Usage,
 };
-use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store, tier::DiskError};
+use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, tier::DiskError};
 use tollgate_sys::{clock, memory_pool::Reservation};
+
+/// The scan rate for which the time limit of a query allows.
+const DISK_BYTES_PER_SECOND_MIN: u64 = 4 << 20;
 
 /// The plans for one query, with and without indexes.
 pub(super) struct Plans {
@@ -63,9 +59,7 @@ pub(super) async fn run(
     let needs_scan = queries.iter().any(|plans| plans.indexed.has_full_scan());
     let queries: Arc<[Plans]> = queries.into();
     let fast_path = match scope {
-        PartitionScope::None => {
-            Some(job.watch.within_timeout(compute(&job, &queries, request.rows_max)).await??)
-        }
+        PartitionScope::None => Some(compute(&job, &queries, request.rows_max).await?),
         _ if !needs_scan && request.copy.is_none() => {
             Some(look_up(&job, &queries, scope, request.rows_max).await?)
         }
@@ -77,25 +71,22 @@ pub(super) async fn run(
         Some(outcome) => return Ok(to_results(outcome?, Duration::ZERO)),
     }
 
-    let slots = job.service.slots.clone();
-    let watch = job.watch.clone();
-    let requested_at = clock::now();
+    let context = job.context.clone();
     let work = move || {
-        job.watch.exclude_wait(requested_at.elapsed());
-        job.watch.check()?;
+        job.context.check()?;
         scan(&job, &queries, scope, &request)
     };
 
-    watch.within_timeout(slots.run(work)).await??
+    context.run(Lane::Query, work).await?
 }
 
 /// Runs short queries that read no table in a planning slot, so that they do not wait for table scans.
 async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
-    let slots = job.service.plan_slots.clone();
+    let context = &job.context;
     let job = job.clone();
     let queries = queries.clone();
     let work = move || {
-        let mut watch = budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
+        let mut watch = with_work_limit(limits::TABLELESS_QUERY_ROWS_MAX, job.context.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
         execute_all(
             queries,
@@ -108,7 +99,7 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
         )
     };
 
-    Ok(slots.run(work).await?)
+    Ok(context.run(Lane::Plan, work).await?)
 }
 
 /// Runs the queries on read snapshots, blocking the current thread.
@@ -124,13 +115,14 @@ fn scan(
     let board = &job.service.board;
     let disk_bytes =
         board.sum_tables(|usage| if tables.contains(&usage.table) { usage.disk_bytes } else { 0 });
-    job.watch.allow_disk_scan(disk_bytes);
+    // With a fixed time limit, a large table could never be scanned.
+    job.context.exclude_wait(Duration::from_secs(disk_bytes / DISK_BYTES_PER_SECOND_MIN));
 
     let execute = |partitions: Partitions<'_>| {
         let mut throttle = board.throttle();
-        let mut monitor = job.monitor();
+        let mut monitor = job.context.monitor();
         let mut watch = |usage| {
-            job.watch.exclude_wait(throttle.pause_if_busy());
+            job.context.exclude_wait(throttle.pause_if_busy());
             monitor(usage)
         };
 
@@ -162,7 +154,7 @@ fn scan(
         };
 
         // If rows moved during a sliced scan, they will probably move again, so retry without slicing.
-        let results = run_at_low_priority(|| match sequential(limits::QUERY_SLICE_ROWS) {
+        let results = job.context.run_at_low_priority(|| match sequential(limits::QUERY_SLICE_ROWS) {
             Err(error) if error.kind == ErrorKind::Conflict => sequential(u64::MAX),
             outcome => outcome,
         });
@@ -180,7 +172,7 @@ fn scan(
     let views: Vec<&ReadSnapshot> = views.iter().collect();
     drop(shared);
 
-    Ok(to_results(run_at_low_priority(|| execute(Partitions::Snapshots(&views)))??, age))
+    Ok(to_results(job.context.run_at_low_priority(|| execute(Partitions::Snapshots(&views)))??, age))
 }
 
 /// A snapshot source that gives a query one partition at a time.
@@ -195,7 +187,7 @@ impl SequentialSnapshots<'_> {
     /// Converts a failure to take a snapshot into a SQL error. A timeout or cancellation takes precedence.
     fn failure(&self, error: &anyhow::Error) -> SqlError {
         let conflict = || SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again"));
-        self.job.watch.check().err().unwrap_or_else(conflict)
+        self.job.context.check().err().unwrap_or_else(conflict)
     }
 }
 
@@ -209,17 +201,17 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     }
 
     fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
-        let Job { service, watch, .. } = self.job;
+        let Job { service, context, .. } = self.job;
         let requested_at = clock::now();
         if let Some(turn) = self.turn.take() {
             MutexGuard::unlock_fair(turn);
         }
 
-        let wait_max = watch.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
+        let wait_max = context.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
         self.turn.set(service.views.turn.try_lock_for(wait_max));
-        watch.exclude_wait(requested_at.elapsed());
+        context.exclude_wait(requested_at.elapsed());
 
-        let view = service.executors.freeze_one(partition as PartitionId, watch.remaining());
+        let view = service.executors.freeze_one(partition as PartitionId, context.remaining());
         let view = view.map_err(|error| self.failure(&error))?;
 
         // A scan can take seconds, so tolerate schema changes to tables that it does not read.
@@ -237,14 +229,14 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     }
 
     fn freeze_slice(&self, partition: usize, cursor: SliceCursor) -> Result<HistorySlice, SqlError> {
-        let Job { service, watch, .. } = self.job;
+        let Job { service, context, .. } = self.job;
         let requested_at = clock::now();
-        let slice = service.executors.freeze_slice(partition as PartitionId, cursor, watch.remaining());
+        let slice = service.executors.freeze_slice(partition as PartitionId, cursor, context.remaining());
         let slice = slice.and_then(|slice| slice.context("rows moved during the scan"));
         let slice = slice.map_err(|error| self.failure(&error))?;
 
         // Time spent waiting for earlier calls to commit does not count against the query.
-        watch.exclude_wait(requested_at.elapsed());
+        context.exclude_wait(requested_at.elapsed());
         Ok(slice)
     }
 }
@@ -283,8 +275,7 @@ fn execute_all<'q>(
 
         // The rows move from the working memory to a reservation that lasts until they are sent.
         (environment.watch)(Usage::default())?;
-        let mut memory = job.service.memory_pool.reservation();
-        charge(&mut memory, bytes + size_of_val(&result.rows[..]))?;
+        let memory = job.context.reserve(bytes + size_of_val(&result.rows[..]))?;
         Ok((result, memory))
     };
 
@@ -294,7 +285,7 @@ fn execute_all<'q>(
 /// Returns snapshots of the partitions in `scope`, and their age.
 fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapshots, Duration), Reason> {
     let executors = &job.service.executors;
-    let remaining = job.watch.remaining();
+    let remaining = job.context.remaining();
     let fresh = |views| (Arc::new(views), Duration::ZERO);
     let from_replica = |copy: LocalCopy, partitions: Range<PartitionId>| {
         let views = partitions.map(|partition| executors.freeze_copy(partition, copy, remaining));
@@ -319,41 +310,12 @@ fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapsh
 
     views.or_else(|error| {
         // If the wait used up the timeout, report a timeout instead of unavailability.
-        job.watch.check()?;
+        job.context.check()?;
         Err(Reason::Unavailable(format!("{error:#}")))
     })
 }
 
-type Monitor<'a> = &'a mut dyn FnMut(Usage) -> Result<(), SqlError>;
 type Outcome = Result<Vec<(ResultSet, Reservation)>, SqlError>;
-
-/// A read-only transaction that runs indexed queries.
-struct Lookup {
-    job: Job,
-    queries: Arc<[Plans]>,
-    rows_max: usize,
-    outcome: Arc<Mutex<Outcome>>,
-}
-
-impl Task for Lookup {
-    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let queries = self.queries.iter().map(|plans| &plans.indexed);
-        *self.outcome.lock() = self.job.check_catalog(stores[0].catalog()).and_then(|()| {
-            let mut watch = budget(limits::STATEMENT_SCAN_ROWS_MAX, self.job.monitor());
-            execute_all(
-                queries,
-                Partitions::Stores(stores),
-                &self.job,
-                &mut watch,
-                limits::LOOKUP_BYTES_MAX,
-                CLOCK,
-                self.rows_max,
-            )
-        });
-
-        Ok(Vec::new())
-    }
-}
 
 /// Runs indexed queries in the partitions. The results are returned only after the call completes, because
 /// only then is the data they read known to be committed.
@@ -363,31 +325,25 @@ async fn look_up(
     scope: PartitionScope,
     rows_max: usize,
 ) -> Result<Outcome, Reason> {
-    let router = &job.service.router;
-    let outcome = Arc::new(Mutex::new(Ok(Vec::new())));
-    let registry = router.registry().clone();
-    let ticket = registry.tasks().put(Lookup {
-        job: job.clone(),
-        queries: queries.clone(),
-        rows_max,
-        outcome: outcome.clone(),
+    let partition = match scope {
+        PartitionScope::All => None,
+        PartitionScope::One(partition) => Some(partition),
+        PartitionScope::None | PartitionScope::Any => Some(0),
+    };
+    let options =
+        TransactionOptions { partition, access: Access::Read, rows_max: limits::STATEMENT_SCAN_ROWS_MAX };
+
+    let context = &job.context;
+    let job = job.clone();
+    let queries = queries.clone();
+    let lookup = context.transact(options, move |stores, monitor| {
+        job.check_catalog(stores[0].catalog())?;
+
+        let queries = queries.iter().map(|plans| &plans.indexed);
+        let stores = Partitions::Stores(stores);
+        let results = execute_all(queries, stores, &job, monitor, limits::LOOKUP_BYTES_MAX, CLOCK, rows_max)?;
+        Ok((results, Vec::new()))
     });
 
-    let number = ticket.number();
-    let call = async {
-        match scope {
-            PartitionScope::All => {
-                system::call_on_executor(router, None, ReadTaskEverywhere { number }).await
-            }
-            PartitionScope::One(partition) => {
-                system::call_on_executor(router, Some(partition), ReadTaskInPartition { number }).await
-            }
-            PartitionScope::None | PartitionScope::Any => {
-                system::call_on_executor(router, Some(0), ReadTaskInPartition { number }).await
-            }
-        }
-    };
-
-    tokio::time::timeout(job.watch.remaining(), call).await.map_err(|_| job.watch.timeout())??;
-    Ok(std::mem::replace(&mut outcome.lock(), Ok(Vec::new())))
+    Ok(lookup.await?)
 }

@@ -1,10 +1,9 @@
 //! The interface to VoltDB's system procedures, such as `@AdHoc`. The VoltDB front end implements it, and the
 //! HTTP front end calls it.
 
-use super::Cancellation;
 use bytes::Bytes;
 use std::{net::SocketAddr, pin::Pin, sync::Arc};
-use tollgate_node::security::Caller;
+use tollgate_node::{calls::request::Cancellation, security::Caller};
 use tollgate_schema::value::Value;
 
 /// Runs system procedures for callers that have no VoltDB connection.

@@ -4,23 +4,17 @@
 //! response. If a write needs a table scan, the scan runs beforehand on another thread, so that it does not
 //! block the partitions.
 
-use super::{
-    BatchMode, Group, Job, Reason, Request, StatementResult, access,
-    watch::{budget, charge},
-};
-use parking_lot::Mutex;
+use super::{BatchMode, Group, Job, Reason, Request, StatementResult, access};
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
-use tollgate_engine::failure::FailureKind;
 use tollgate_node::{
-    calls::{CallError, forwarded, system},
+    calls::{
+        CallError, forwarded,
+        request::{Access, Lane, Monitor, TransactionOptions},
+    },
     peers::ticket::response_lost,
 };
-use tollgate_procedures::{
-    Abort,
-    interrupt::Checkpoint,
-    tasks::{RunTaskEverywhere, RunTaskInPartition, Task},
-};
+use tollgate_procedures::tasks::{RunTaskEverywhere, RunTaskInPartition};
 use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
     Environment, ErrorKind, Outcome, SqlError, Statement, Transaction, Usage, datum::bytes_of,
@@ -32,7 +26,7 @@ use tollgate_sys::offload;
 /// the passes normally converge.
 const SCAN_PASSES_MAX: usize = 12;
 
-/// Number of statements from which a transaction is prepared and freed off the network thread.
+/// Number of statements from which a transaction is prepared off the network thread.
 const MANY_STATEMENTS: usize = 256;
 
 /// Fails if a statement of a read-write transaction reads a system view, which needs read snapshots.
@@ -55,29 +49,25 @@ pub(super) async fn run(
     statements: Vec<Statement>,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, Reason> {
-    let caller = job.watch.caller.clone();
+    let caller = job.context.caller().clone();
     let is_large = statements.len() > MANY_STATEMENTS;
     let is_trial = request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Trial);
     let prepare = async {
         let subject = access::audit_writes(&caller, &job.catalog, &statements, is_trial);
         let returns_rows = statements.iter().any(|statement| statement.columns().is_some());
         let transaction = Transaction::new(statements, &job.catalog, job.service.router.ring());
-        (subject, WriteTask { job, request, transaction, is_trial, outcome: Arc::default() }, returns_rows)
+        (subject, WriteTask { job, request, transaction, is_trial }, returns_rows)
     };
 
     let (subject, task, returns_rows) = offload::when(is_large, prepare).await;
-    let work = submit(task, returns_rows, is_large);
+    let work = submit(task, returns_rows);
     match subject {
         Some(subject) => caller.begin_change(subject).around(work).await,
         None => work.await,
     }
 }
 
-async fn submit(
-    mut task: WriteTask,
-    returns_rows: bool,
-    is_large: bool,
-) -> Result<Vec<StatementResult>, Reason> {
+async fn submit(mut task: WriteTask, returns_rows: bool) -> Result<Vec<StatementResult>, Reason> {
     let service = task.job.service.clone();
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
@@ -91,42 +81,30 @@ async fn submit(
         };
     }
 
-    let home = task.transaction.single_partition();
-    let outcome = task.outcome.clone();
-    let is_trial = task.is_trial;
+    let context = task.job.context.clone();
     if task.transaction.needs_prescan() {
-        let watch = task.job.watch.clone();
-        let search = service.slots.clone().run(move || task.search().map(|()| task));
-        task = watch.within_timeout(search).await???;
+        task = context.run(Lane::Query, move || task.search().map(|()| task)).await??;
     }
 
-    task.job.watch.caller.check_revoked()?;
-    let registry = service.router.registry().clone();
-    let ticket = registry.tasks().put(task);
-    let number = ticket.number();
-    let counts = match home {
-        Some(_) => system::call_on_executor(&service.router, home, RunTaskInPartition { number }).await,
-        None => system::call_on_executor(&service.router, None, RunTaskEverywhere { number }).await,
+    // The size limit of a bulk load bounds its work.
+    let is_load = task.request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Load);
+    let options = TransactionOptions {
+        partition: task.transaction.single_partition(),
+        access: if task.is_trial { Access::Trial } else { Access::Write },
+        rows_max: if is_load { usize::MAX } else { limits::TRANSACTION_SCAN_ROWS_MAX },
     };
 
-    service.views.invalidate();
-    if is_large {
-        let task = ticket.task();
-        drop(ticket);
-        tokio::task::spawn_blocking(move || drop(task));
-    }
+    context.caller().check_revoked()?;
+    let count = |result: &_| if let StatementResult::Change { rows } = result { *rows as i64 } else { 0 };
+    let transaction = context.transact(options, move |stores, monitor| {
+        let results = task.execute(stores, monitor)?;
+        let counts = results.iter().map(count).collect();
+        Ok((results, counts))
+    });
 
-    match (counts, outcome.lock().take()) {
-        (Ok(_), Some(Ok(results))) => Ok(results),
-        (Err(CallError::Failed(failure)), Some(outcome))
-            if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement)
-                && (is_trial || outcome.is_err()) =>
-        {
-            Ok(outcome?)
-        }
-        (Err(error), _) => Err(error.into()),
-        (Ok(_), _) => Err(CallError::Failed(response_lost()).into()),
-    }
+    let outcome = transaction.await;
+    service.views.invalidate();
+    Ok(outcome??)
 }
 
 /// Rejects a script that is resubmitted after a failover and has already committed a write, unless the script
@@ -147,8 +125,6 @@ struct WriteTask {
     transaction: Transaction,
     request: Arc<Request>,
     is_trial: bool,
-    /// The results, or the error that caused a rollback. The call's reply carries only counts or a message.
-    outcome: Arc<Mutex<Option<TaskOutcome>>>,
 }
 
 impl Job {
@@ -178,28 +154,16 @@ impl WriteTask {
     }
 
     /// Runs the statements. The limits on results are enforced here, while a rollback is still possible.
-    fn execute(&mut self, stores: &mut [&mut Store], checkpoint: Checkpoint<'_>) -> TaskOutcome {
-        self.job.watch.check()?;
+    fn execute(&mut self, stores: &mut [&mut Store], monitor: Monitor<'_>) -> TaskOutcome {
         self.job.check_catalog(stores[0].catalog())?;
 
-        // A bulk load can take seconds, which on an executor would count as a stall of the leader.
-        let is_load = self.request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Load);
-        let mut monitor = self.job.monitor();
-        let mut watch = budget(limits::TRANSACTION_SCAN_ROWS_MAX, move |usage| {
-            if is_load {
-                checkpoint.check_canceled();
-            }
-            monitor(usage)
-        });
-
         let trial = self.request.batch.as_ref().and_then(|batch| batch.trial);
-        let mut environment = self.job.environment(&mut watch);
+        let mut environment = self.job.environment(monitor);
         if let Some(trial) = trial {
             environment.random = trial.random();
         }
 
         let outcomes = self.transaction.run(stores, &mut environment);
-        drop(watch);
 
         let to_result = |Outcome { count, rows }| {
             let Some(rows) = rows else { return Ok(StatementResult::Change { rows: count }) };
@@ -211,8 +175,8 @@ impl WriteTask {
                 return Err(SqlError::new(ErrorKind::Limit, message));
             }
 
-            let mut memory = self.job.service.memory_pool.reservation();
-            charge(&mut memory, rows.rows.iter().map(|row| size_of_val(row) + bytes_of(row)).sum())?;
+            let bytes = rows.rows.iter().map(|row| size_of_val(row) + bytes_of(row)).sum();
+            let memory = self.job.context.reserve(bytes)?;
             Ok(StatementResult::Rows { rows, age: Duration::ZERO, is_write: !self.is_trial, memory })
         };
 
@@ -233,19 +197,20 @@ impl WriteTask {
         for _ in 0..SCAN_PASSES_MAX {
             let views = match self.transaction.single_partition() {
                 Some(partition) => {
-                    executors.freeze_one(partition, job.watch.remaining()).map(|view| vec![view])
+                    executors.freeze_one(partition, job.context.remaining()).map(|view| vec![view])
                 }
-                None => executors.freeze_all(job.watch.remaining()),
+                None => executors.freeze_all(job.context.remaining()),
             };
 
-            job.watch.check()?;
+            job.context.check()?;
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             for view in &views {
                 job.check_catalog(view.rows.catalog())?;
             }
 
             let views = views.into_iter().map(|view| view.rows).collect();
-            let prescan = || self.transaction.prescan(views, &mut job.environment(&mut job.monitor()));
+            let prescan =
+                || self.transaction.prescan(views, &mut job.environment(&mut job.context.monitor()));
             let scanned = DiskError::catch(prescan).map_err(SqlError::from)?;
             if scanned.map_err(|error| self.locate(error))? <= limits::STATEMENT_SCAN_ROWS_MAX {
                 return Ok(());
@@ -255,25 +220,5 @@ impl WriteTask {
         let message = "the rows are changing faster than they can be scanned; filter by primary key, or try again \
              later";
         Err(SqlError::new(ErrorKind::Conflict, message).into())
-    }
-}
-
-impl Task for WriteTask {
-    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        self.run_preemptibly(stores, Checkpoint::NEVER)
-    }
-
-    fn run_preemptibly(
-        &mut self,
-        stores: &mut [&mut Store],
-        checkpoint: Checkpoint<'_>,
-    ) -> Result<Vec<i64>, Abort> {
-        let count = |result: &_| if let StatementResult::Change { rows } = result { *rows as i64 } else { 0 };
-        let outcome = self.execute(stores, checkpoint);
-        match self.outcome.lock().insert(outcome) {
-            Ok(_) if self.is_trial => Err(Abort::Statement("a trial run is always rolled back".to_string())),
-            Ok(results) => Ok(results.iter().map(count).collect()),
-            Err(error) => Err(error.clone().into()),
-        }
     }
 }

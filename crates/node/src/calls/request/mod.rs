@@ -1,21 +1,77 @@
-//! Enforces timeouts, cancellation, and work and memory limits for running SQL statements.
+//! The request context: the caller, the deadline, cancellation, and the CPU time and memory of one request.
+//!
+//! A front end creates a [`RequestContext`] for each request whose cost the client controls. Only through it
+//! can the request obtain a thread ([`RequestContext::run`]), partitions ([`RequestContext::transact`]) or a
+//! budget ([`RequestContext::monitor`]). Each of these measures the work, and ends it when a limit is reached.
 
-use super::{Request, SqlService};
+mod slots;
+mod transaction;
+
+pub use slots::{Lane, SlotError, run_at_low_priority};
+pub(super) use transaction::Submission;
+pub use transaction::{Access, Monitor, TransactionOptions};
+
+use super::router::CallRouter;
+use crate::security::Caller;
 use parking_lot::Mutex;
+use slots::Slots;
 use std::{
+    rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
-use tollgate_config::limits;
-use tollgate_node::security::Caller;
-use tollgate_sql::{ErrorKind, SqlError, Usage};
+use tollgate_config::{Limits, limits};
+use tollgate_scalar::{
+    ErrorKind, SqlError, Usage,
+    budget::{interrupt, interruptible, meter},
+};
 use tollgate_sys::{
     clock,
-    memory_pool::{OutOfMemory, Reservation},
+    memory_pool::{MemoryPool, OutOfMemory, Reservation},
 };
+
+const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
+
+/// The interval at which a waiting request checks for cancellation.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The CPU time from which a request is logged.
+const EXPENSIVE: Duration = Duration::from_secs(5);
+
+/// The resources that the requests of a node share.
+pub struct RequestResources {
+    router: Arc<CallRouter>,
+    memory_pool: MemoryPool,
+    /// The slots of each [`Lane`].
+    slots: [Arc<Slots>; 3],
+    shares: transaction::Shares,
+    /// The value of `limits.sql_timeout_ms`.
+    timeout_max: Duration,
+    /// The value of `limits.sql_blocking_ms`.
+    blocking_max: Duration,
+}
+
+impl RequestResources {
+    pub fn new(router: Arc<CallRouter>, memory_pool: MemoryPool, limits: &Limits) -> RequestResources {
+        // Even an unlimited time must be small enough to compute a deadline from.
+        let duration = |ms: u64| {
+            let ms = u32::try_from(ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
+            Duration::from_millis(ms.into())
+        };
+
+        RequestResources {
+            router,
+            memory_pool,
+            slots: Default::default(),
+            shares: transaction::Shares::default(),
+            timeout_max: duration(limits.sql_timeout_ms),
+            blocking_max: duration(limits.sql_blocking_ms),
+        }
+    }
+}
 
 /// A token that lets another task cancel a request. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -23,108 +79,131 @@ pub struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
     pub fn cancel(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.store(true, Relaxed);
     }
 }
 
-/// The deadline and cancellation state of a group of statements. Clones share the same state.
+/// The identity, limits and resource usage of one request. Clones share the same state.
 #[derive(Clone)]
-pub(super) struct Watch {
-    start: Instant,
-    /// The caller's timeout.
+pub struct RequestContext(Arc<Shared>);
+
+struct Shared {
+    resources: Arc<RequestResources>,
+    caller: Caller,
+    /// The caller's timeout, which includes all waiting.
     timeout: Option<Duration>,
-    /// The server's limit on the running time.
-    running_max: Duration,
-    /// Time spent queued or throttled, which does not count toward `running_max`.
-    waited: Arc<Mutex<Duration>>,
     cancellation: Cancellation,
-    pub(super) caller: Caller,
+    timer: Mutex<Timer>,
+    cpu_us: AtomicU64,
+    peak_bytes: AtomicUsize,
 }
 
-const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
+#[derive(Clone, Copy)]
+struct Timer {
+    start: Instant,
+    /// Time that does not count toward the server's limit on the running time.
+    excluded: Duration,
+}
 
-/// The interval at which a queued statement checks for cancellation.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+impl Timer {
+    fn start() -> Timer {
+        Timer { start: clock::now(), excluded: Duration::ZERO }
+    }
+}
 
-impl Watch {
-    /// Starts the timer for a request.
-    pub(super) fn new(service: &SqlService, request: &Request, caller: Caller) -> Watch {
-        let timeout = request.timeout;
-        let cancellation = request.cancellation.clone();
-
-        // Even an unlimited timeout must be small enough to compute a deadline from.
-        let max_ms = u32::try_from(service.timeout_max_ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
-        let running_max = timeout.unwrap_or(QUERY_MAX).min(Duration::from_millis(max_ms.into()));
-        Watch { start: clock::now(), timeout, running_max, waited: Arc::default(), cancellation, caller }
+impl RequestContext {
+    /// Starts a request. Only front ends and background jobs may call this.
+    ///
+    /// `timeout` replaces [`limits::QUERY_MAX_MS`] as the limit on the running time of SQL.
+    pub fn new(
+        resources: &Arc<RequestResources>,
+        caller: &Caller,
+        timeout: Option<Duration>,
+        cancellation: &Cancellation,
+    ) -> RequestContext {
+        RequestContext(Arc::new(Shared {
+            resources: resources.clone(),
+            caller: caller.clone(),
+            timeout,
+            cancellation: cancellation.clone(),
+            timer: Mutex::new(Timer::start()),
+            cpu_us: AtomicU64::new(0),
+            peak_bytes: AtomicUsize::new(0),
+        }))
     }
 
-    /// Returns a watch for which the time so far counts only toward the caller's timeout.
-    pub(super) fn after_planning(&self) -> Watch {
-        Watch { waited: Arc::new(Mutex::new(self.start.elapsed())), ..self.clone() }
+    pub fn caller(&self) -> &Caller {
+        &self.0.caller
     }
 
-    /// Excludes time spent queued or throttled from the server's query time limit.
-    pub(super) fn exclude_wait(&self, pause: Duration) {
-        *self.waited.lock() += pause;
+    /// Returns the name under which the request shares resources. All anonymous clients count as one user.
+    fn user(&self) -> &str {
+        self.0.caller.name().unwrap_or_default()
     }
 
-    /// Extends the server's query time limit for a scan of tables that have `bytes` of rows on disk. With a
-    /// fixed limit, a large table could never be scanned.
-    pub(super) fn allow_disk_scan(&self, bytes: u64) {
-        const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
-        self.exclude_wait(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN));
+    /// Restarts the timeout, for the next statement of a script.
+    pub fn restart_timeout(&self) {
+        *self.0.timer.lock() = Timer::start();
+    }
+
+    /// Makes the time so far count only toward the caller's timeout.
+    pub fn restart_running_time(&self) {
+        let mut timer = self.0.timer.lock();
+        timer.excluded = timer.start.elapsed();
+    }
+
+    /// Excludes time spent queued or throttled from the server's limit on the running time.
+    pub fn exclude_wait(&self, pause: Duration) {
+        self.0.timer.lock().excluded += pause;
+    }
+
+    /// Returns the server's limit on the running time.
+    fn running_max(&self) -> Duration {
+        self.0.timeout.unwrap_or(QUERY_MAX).min(self.0.resources.timeout_max)
     }
 
     /// Returns the time from the start to the deadline.
     fn time_limit(&self) -> Duration {
-        (self.running_max + *self.waited.lock()).min(self.timeout.unwrap_or(Duration::MAX))
+        let excluded = self.0.timer.lock().excluded;
+        (self.running_max() + excluded).min(self.0.timeout.unwrap_or(Duration::MAX))
     }
 
-    pub(super) fn remaining(&self) -> Duration {
-        self.time_limit().saturating_sub(self.start.elapsed())
+    fn elapsed(&self) -> Duration {
+        self.0.timer.lock().start.elapsed()
+    }
+
+    /// Returns the time until the deadline.
+    pub fn remaining(&self) -> Duration {
+        self.time_limit().saturating_sub(self.elapsed())
     }
 
     /// Fails if the request was canceled, has timed out or is no longer authorized.
-    pub(super) fn check(&self) -> Result<(), SqlError> {
-        if self.cancellation.0.load(Ordering::Relaxed) {
-            return Err(SqlError::new(
-                ErrorKind::Cancellation,
-                "the query was canceled because the client requested it or disconnected",
-            ));
-        }
-
-        if self.caller.is_revoked() {
+    pub fn check(&self) -> Result<(), SqlError> {
+        self.check_client()?;
+        if self.0.caller.is_revoked() {
             return Err(SqlError::new(ErrorKind::Cancellation, "the user's permissions were revoked"));
         }
-        if self.remaining().is_zero() { Err(self.timeout()) } else { Ok(()) }
+
+        if self.remaining().is_zero() { Err(self.timeout_error()) } else { Ok(()) }
     }
 
-    /// Awaits read-only work, but not beyond the caller's timeout or a cancellation, even if it is queued.
-    pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
-        let mut work = std::pin::pin!(work);
-        loop {
-            let remaining = self.timeout.unwrap_or(Duration::MAX).saturating_sub(self.start.elapsed());
-            if remaining.is_zero() || self.cancellation.0.load(Ordering::Relaxed) {
-                self.check()?;
-            }
-            if let Ok(output) = tokio::time::timeout(remaining.min(POLL_INTERVAL), &mut work).await {
-                return Ok(output);
-            }
+    /// Fails if the client has canceled the request or its own timeout has passed. Unlike the server's limit,
+    /// these also apply to waiting, to procedure calls and to DDL.
+    pub fn check_client(&self) -> Result<(), SqlError> {
+        if self.0.cancellation.0.load(Relaxed) {
+            let message = "the query was canceled because the client requested it or disconnected";
+            return Err(SqlError::new(ErrorKind::Cancellation, message));
+        }
+
+        match self.0.timeout {
+            Some(timeout) if self.elapsed() >= timeout => Err(self.timeout_error()),
+            _ => Ok(()),
         }
     }
 
-    /// Returns a progress callback that enforces the deadline and cancellation, and charges `memory`.
-    pub(super) fn monitor(
-        &self,
-        mut memory: Reservation,
-    ) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
-        let watch = self.clone();
-        move |usage| watch.check().and_then(|()| charge(&mut memory, usage.bytes))
-    }
-
-    pub(super) fn timeout(&self) -> SqlError {
+    fn timeout_error(&self) -> SqlError {
         let seconds = self.time_limit().as_secs_f64();
-        let setting = if self.running_max < self.timeout.unwrap_or(QUERY_MAX) {
+        let setting = if self.running_max() < self.0.timeout.unwrap_or(QUERY_MAX) {
             "the server's limits.sql_timeout_ms"
         } else {
             "statement_timeout or the request's timeout"
@@ -136,32 +215,117 @@ impl Watch {
         );
         SqlError::new(ErrorKind::Cancellation, message)
     }
+
+    /// Awaits `work` until [`RequestContext::check_client`] fails. It must be safe to abandon.
+    async fn until_canceled<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            self.check_client()?;
+
+            let remaining = self.0.timeout.unwrap_or(Duration::MAX).saturating_sub(self.elapsed());
+            if let Ok(output) = tokio::time::timeout(remaining.min(POLL_INTERVAL), &mut work).await {
+                return Ok(output);
+            }
+        }
+    }
+
+    /// Returns a callback for a budget, which enforces the deadline and cancellation. It reserves the reported
+    /// memory until it is dropped.
+    pub fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
+        let request = self.clone();
+        let mut memory = self.0.resources.memory_pool.reservation();
+        move |usage| request.check().and_then(|()| request.resize(&mut memory, usage.bytes))
+    }
+
+    /// Reserves memory that outlives the request's work, such as that of a result.
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, SqlError> {
+        let mut memory = self.0.resources.memory_pool.reservation();
+        self.resize(&mut memory, bytes).map(|()| memory)
+    }
+
+    fn resize(&self, memory: &mut Reservation, bytes: usize) -> Result<(), SqlError> {
+        self.0.peak_bytes.fetch_max(bytes, Relaxed);
+        memory.try_resize(bytes).map_err(|error| {
+            let is_busy = matches!(error, OutOfMemory::Busy { .. });
+            SqlError::new(if is_busy { ErrorKind::Busy } else { ErrorKind::Limit }, error.to_string())
+        })
+    }
+
+    /// Waits for a slot in `lane`, and runs `work` on a blocking thread. The work must be safe to abandon.
+    ///
+    /// # Errors
+    ///
+    /// Fails if too many requests are waiting, if the request is canceled or times out, or if `work` panics.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, SlotError> {
+        let queued = clock::now();
+        let running = async {
+            let slot = self.0.resources.slots[lane as usize].acquire(self.user()).await?;
+            self.exclude_wait(queued.elapsed());
+
+            // The work may outlive an abandoned request, so it owns the slot.
+            let request = self.clone();
+            let done = tokio::task::spawn_blocking(move || {
+                let _slot = slot;
+                request.metered(work)
+            });
+            Ok(done.await??)
+        };
+
+        self.until_canceled(running).await?
+    }
+
+    /// Like [`run_at_low_priority`], on behalf of this request.
+    pub fn run_at_low_priority<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, SlotError> {
+        Ok(run_at_low_priority(|| self.metered(work))??)
+    }
+
+    /// Runs `work` on the current thread, with a meter that enforces the deadline and cancellation.
+    fn metered<T>(&self, work: impl FnOnce() -> T) -> Result<T, SqlError> {
+        let request = self.clone();
+        let _meter =
+            meter::install(Some(Rc::new(move |_| request.check().unwrap_or_else(|error| interrupt(error)))));
+
+        let cpu_before = clock::thread_time();
+        let outcome = interruptible(work);
+        self.add_cpu_time(clock::thread_time().saturating_sub(cpu_before));
+        outcome
+    }
+
+    fn add_cpu_time(&self, time: Duration) {
+        self.0.cpu_us.fetch_add(time.as_micros() as u64, Relaxed);
+    }
 }
 
-/// Resizes a statement's reservation in the node's memory pool.
-pub(super) fn charge(memory: &mut Reservation, bytes: usize) -> Result<(), SqlError> {
-    memory.try_resize(bytes).map_err(|error| {
-        let kind = if matches!(error, OutOfMemory::Busy { .. }) { ErrorKind::Busy } else { ErrorKind::Limit };
-        SqlError::new(kind, error.to_string())
-    })
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let cpu_time = Duration::from_micros(*self.cpu_us.get_mut());
+        if cpu_time >= EXPENSIVE {
+            let user = self.caller.name();
+            let cpu_ms = cpu_time.as_millis() as u64;
+            tracing::info!(user, cpu_ms, peak_bytes = *self.peak_bytes.get_mut(), "expensive request");
+        }
+    }
 }
 
-/// Wraps `monitor` with a work limit equivalent to reading `rows` rows, for statements that block other
-/// calls.
-pub(super) fn budget(
-    rows: usize,
+/// Wraps `monitor` with a work limit equivalent to reading `rows_max` rows, for work that others wait for.
+pub fn with_work_limit(
+    rows_max: usize,
     mut monitor: impl FnMut(Usage) -> Result<(), SqlError>,
 ) -> impl FnMut(Usage) -> Result<(), SqlError> {
-    let mut rows_read = 0;
+    let mut rows = 0_usize;
     move |usage| {
-        rows_read += usage.rows;
-        if rows_read <= rows {
+        rows = rows.saturating_add(usage.rows);
+        if rows <= rows_max {
             return monitor(usage);
         }
 
         let message = format!(
-            "a transaction may examine at most {rows} rows because it blocks other calls; filter by a key \
-             or an index, or split it into smaller statements"
+            "a transaction may examine at most {rows_max} rows because it blocks other calls; filter by a \
+             key or an index, or split it into smaller statements"
         );
         Err(SqlError::new(ErrorKind::Limit, message))
     }

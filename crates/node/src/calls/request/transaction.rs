@@ -1,0 +1,424 @@
+//! Transactions of a request, and the limits on how long they hold partitions.
+//!
+//! A transaction has a fixed work limit. While the node serves procedure calls, two measured limits apply too:
+//! the CPU time for which one transaction blocks them, and each user's share of the partitions' time.
+
+use super::{RequestContext, with_work_limit};
+use crate::calls::{CallError, system};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use std::{
+    cell::RefCell,
+    pin::pin,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+    time::{Duration, Instant},
+};
+use tollgate_engine::{call::PartitionId, failure::FailureKind};
+use tollgate_procedures::{
+    Abort,
+    tasks::{ReadTaskEverywhere, ReadTaskInPartition, RunTaskEverywhere, RunTaskInPartition, Task},
+};
+use tollgate_scalar::{
+    ErrorKind, SqlError, Usage,
+    budget::{STEPS_PER_ROW, interrupt, interruptible, meter},
+};
+use tollgate_storage::Store;
+use tollgate_sys::clock;
+
+/// The part of each transaction that does not count toward its user's share. Planning takes about as long,
+/// so such short transactions cannot pile up in front of the partitions.
+const FREE_TIME: Duration = Duration::from_micros(100);
+
+/// The time for which a user who was idle may hold partitions without a pause.
+const BURST: Duration = Duration::from_millis(10);
+
+/// The longest pause between a user's transactions.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The time after a procedure call for which the node counts as serving calls.
+const SERVING_US: u64 = 1_000_000;
+
+/// The CPU time up to which a transaction's state is small enough to free on the network thread.
+const SMALL: Duration = Duration::from_millis(1);
+
+/// The budget callback that a transaction receives.
+pub type Monitor<'a> = &'a mut dyn FnMut(Usage) -> Result<(), SqlError>;
+
+/// The effect of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Write,
+    /// Writes, and is always rolled back.
+    Trial,
+}
+
+/// The scope and limits of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionOptions {
+    /// `None` stands for all partitions.
+    pub partition: Option<PartitionId>,
+    pub access: Access,
+    /// The work limit, in units of one row read.
+    pub rows_max: usize,
+}
+
+/// Work that was handed to another thread. The request can abandon it until it starts to take effect.
+pub(in crate::calls) struct Submission {
+    request: RequestContext,
+    state: AtomicU8,
+}
+
+impl Submission {
+    const QUEUED: u8 = 0;
+    const STARTED: u8 = 1;
+    const ABANDONED: u8 = 2;
+
+    pub(in crate::calls) fn new(request: &RequestContext) -> Arc<Submission> {
+        Arc::new(Submission { request: request.clone(), state: AtomicU8::new(Submission::QUEUED) })
+    }
+
+    /// Leaves the queued state, and returns whether the state is now `next`.
+    fn enter(&self, next: u8) -> bool {
+        let before =
+            self.state.compare_exchange(Submission::QUEUED, next, Ordering::AcqRel, Ordering::Acquire);
+        before.err().is_none_or(|state| state == next)
+    }
+
+    /// Fails if the request no longer wants the work.
+    pub(in crate::calls) fn check(&self) -> Result<(), SqlError> {
+        self.request.check_client()
+    }
+
+    /// Like [`Submission::check`]. After a success, the request waits for the outcome.
+    pub(in crate::calls) fn start(&self) -> Result<(), SqlError> {
+        self.check()?;
+        if self.enter(Submission::STARTED) { Ok(()) } else { Err(self.request.timeout_error()) }
+    }
+
+    /// Awaits the outcome. Fails early if the request is canceled before the work has started.
+    pub(in crate::calls) async fn outcome<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
+        let mut work = pin!(work);
+        match self.request.until_canceled(&mut work).await {
+            Err(_) if !self.enter(Submission::ABANDONED) => Ok(work.await),
+            outcome => outcome,
+        }
+    }
+}
+
+/// The users who have recently held partitions. Each may do so for half of the time.
+#[derive(Default)]
+pub(super) struct Shares(Mutex<FxHashMap<String, Share>>);
+
+#[derive(Clone)]
+struct Share {
+    /// The time from which the user's next transaction may start.
+    resume_at: Instant,
+    /// The queue of the user's deferred transactions.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Shares {
+    /// Returns the share of a user who has to pause.
+    fn exceeded(&self, user: &str, now: Instant) -> Option<Share> {
+        self.0.lock().get(user).filter(|share| share.resume_at > now).cloned()
+    }
+
+    /// Records that a user has held partitions for the time `held` until `now`.
+    fn charge(&self, user: &str, held: Duration, now: Instant) {
+        let earliest = now.checked_sub(held + BURST).unwrap_or(now);
+        let mut shares = self.0.lock();
+        shares.retain(|_, share| share.resume_at > earliest || Arc::strong_count(&share.turn) > 1);
+
+        let share =
+            shares.entry(user.to_string()).or_insert(Share { resume_at: earliest, turn: Arc::default() });
+        share.resume_at = (share.resume_at.max(earliest) + 2 * held).min(now + PAUSE_MAX);
+    }
+}
+
+/// The state that a request shares with its transaction.
+struct Progress<T> {
+    submission: Arc<Submission>,
+    submitted_us: u64,
+    /// The CPU time of the latest run, if there was one.
+    cpu_time: Option<Duration>,
+    /// The reply to a call carries only row counts or a message, so the result takes this path.
+    result: Option<Result<T, SqlError>>,
+    /// Set if the transaction did not run because its user had exceeded their share.
+    deferral: Option<Share>,
+}
+
+struct RequestTask<T, F> {
+    request: RequestContext,
+    options: TransactionOptions,
+    progress: Arc<Mutex<Progress<T>>>,
+    work: F,
+}
+
+impl RequestContext {
+    /// Runs `work` as a transaction. It returns its result, and the number of rows changed by each statement.
+    /// It may be rolled back and called again.
+    ///
+    /// # Errors
+    ///
+    /// The outer error means that the transaction was not admitted or did not commit. The inner one comes from
+    /// `work` or from a limit, and means that the transaction had no effect.
+    pub async fn transact<T, F>(
+        &self,
+        options: TransactionOptions,
+        work: F,
+    ) -> Result<Result<T, SqlError>, CallError>
+    where
+        T: Send + 'static,
+        F: FnMut(&mut [&mut Store], Monitor<'_>) -> Result<(T, Vec<i64>), SqlError> + Send + 'static,
+    {
+        let progress = Arc::new(Mutex::new(Progress {
+            submission: Submission::new(self),
+            submitted_us: clock::stopwatch_us(),
+            cpu_time: None,
+            result: None,
+            deferral: None,
+        }));
+        let registry = self.0.resources.router.registry();
+        let task = RequestTask { request: self.clone(), options, progress: progress.clone(), work };
+        let ticket = registry.tasks().put(task);
+
+        let submission = progress.lock().submission.clone();
+        let reply = submission.outcome(self.submit(options, ticket.number(), &progress));
+        let reply = if options.access == Access::Read {
+            tokio::time::timeout(self.remaining(), reply).await.unwrap_or_else(|_| Err(self.timeout_error()))
+        } else {
+            reply.await
+        };
+
+        let task = ticket.task();
+        drop(ticket);
+        if progress.lock().cpu_time.is_none_or(|time| time > SMALL) {
+            tokio::task::spawn_blocking(move || drop(task));
+        }
+
+        let result = progress.lock().result.take();
+        match (reply, result) {
+            (Err(canceled), _) => Ok(Err(canceled)),
+            (Ok(Ok(())), Some(result)) => Ok(result),
+            (Ok(Err(CallError::Failed(failure))), Some(result))
+                if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement)
+                    && (options.access == Access::Trial || result.is_err()) =>
+            {
+                Ok(result)
+            }
+            (Ok(Err(error)), _) => Err(error),
+            (Ok(Ok(())), None) => Err(CallError::Failed(crate::peers::ticket::response_lost())),
+        }
+    }
+
+    /// Calls a task until it is no longer deferred.
+    async fn submit<T>(
+        &self,
+        options: TransactionOptions,
+        number: i64,
+        progress: &Mutex<Progress<T>>,
+    ) -> Result<(), CallError> {
+        let mut turn = None;
+        loop {
+            let reply = self.call_task(options, number).await;
+            let Some(share) = progress.lock().deferral.take() else { return reply };
+
+            // Only one of the deferred transactions retries at a time.
+            let deferred = clock::now();
+            if turn.is_none() {
+                turn = Some(share.turn.lock_owned().await);
+            }
+            while let Some(share) = self.0.resources.shares.exceeded(self.user(), clock::now()) {
+                tokio::time::sleep_until(share.resume_at.into()).await;
+            }
+
+            self.exclude_wait(deferred.elapsed());
+            progress.lock().submitted_us = clock::stopwatch_us();
+        }
+    }
+
+    async fn call_task(&self, options: TransactionOptions, number: i64) -> Result<(), CallError> {
+        let router = &self.0.resources.router;
+        let partition = options.partition;
+        let counts = match (options.access, partition) {
+            (Access::Read, Some(_)) => {
+                system::call_on_executor(router, partition, ReadTaskInPartition { number }).await
+            }
+            (Access::Read, None) => {
+                system::call_on_executor(router, None, ReadTaskEverywhere { number }).await
+            }
+            (_, Some(_)) => system::call_on_executor(router, partition, RunTaskInPartition { number }).await,
+            (_, None) => system::call_on_executor(router, None, RunTaskEverywhere { number }).await,
+        };
+
+        counts.map(drop)
+    }
+
+    /// Returns a budget callback for a transaction that was submitted at `submitted_us`.
+    fn transaction_monitor(
+        &self,
+        rows_max: usize,
+        submitted_us: u64,
+    ) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
+        let resources = self.0.resources.clone();
+        let executor = meter::current();
+        let mut monitor = with_work_limit(rows_max, self.monitor());
+        let mut blocking_since = None;
+
+        move |usage| {
+            if let Some(executor) = &executor {
+                executor(0);
+            }
+            monitor(usage)?;
+
+            // A call that was submitted after the transaction may be waiting for it.
+            if !resources.router.has_calls_since(submitted_us) {
+                return Ok(());
+            }
+            let cpu_time = clock::thread_time();
+            if cpu_time.saturating_sub(*blocking_since.get_or_insert(cpu_time)) <= resources.blocking_max {
+                return Ok(());
+            }
+
+            let message = format!(
+                "the transaction was rolled back because it blocked procedure calls for more than {:?}; \
+                 split it into smaller statements, or raise limits.sql_blocking_ms",
+                resources.blocking_max
+            );
+            Err(SqlError::new(ErrorKind::Limit, message))
+        }
+    }
+}
+
+/// A guard that charges the time for which a transaction holds its partitions, even if it is interrupted.
+struct Hold<'a, T> {
+    request: &'a RequestContext,
+    progress: &'a Mutex<Progress<T>>,
+    started_us: u64,
+    cpu_before: Duration,
+}
+
+impl<T> Drop for Hold<'_, T> {
+    fn drop(&mut self) {
+        let cpu_time = clock::thread_time().saturating_sub(self.cpu_before);
+        self.progress.lock().cpu_time = Some(cpu_time);
+        self.request.add_cpu_time(cpu_time);
+
+        let resources = &self.request.0.resources;
+        if cpu_time > FREE_TIME
+            && resources.router.has_calls_since(self.started_us.saturating_sub(SERVING_US))
+        {
+            resources.shares.charge(self.request.user(), cpu_time.saturating_sub(FREE_TIME), clock::now());
+        }
+    }
+}
+
+impl<T, F> RequestTask<T, F>
+where
+    F: FnMut(&mut [&mut Store], Monitor<'_>) -> Result<(T, Vec<i64>), SqlError>,
+{
+    fn execute(&mut self, stores: &mut [&mut Store]) -> Result<(T, Vec<i64>), SqlError> {
+        let submitted_us = {
+            let progress = self.progress.lock();
+            // A read has no effect, so its request can leave at any time.
+            if self.options.access == Access::Write {
+                progress.submission.start()?;
+            }
+            progress.submitted_us
+        };
+        self.request.check()?;
+
+        let _hold = Hold {
+            request: &self.request,
+            progress: &self.progress,
+            started_us: clock::stopwatch_us(),
+            cpu_before: clock::thread_time(),
+        };
+
+        // The statements and the store report to the same monitor. Only the statements know the memory usage.
+        let mut monitor = self.request.transaction_monitor(self.options.rows_max, submitted_us);
+        let mut last_bytes = 0;
+        let report = Rc::new(RefCell::new(move |rows, bytes: Option<usize>| {
+            last_bytes = bytes.unwrap_or(last_bytes);
+            monitor(Usage { rows, bytes: last_bytes })
+        }));
+
+        let store_report = report.clone();
+        let _meter = meter::install(Some(Rc::new(move |steps| {
+            let outcome = store_report.borrow_mut()(steps / STEPS_PER_ROW, None);
+            outcome.unwrap_or_else(|error| interrupt(error));
+        })));
+
+        let mut statement_report = |usage: Usage| report.borrow_mut()(usage.rows, Some(usage.bytes));
+        interruptible(|| (self.work)(stores, &mut statement_report))?
+    }
+}
+
+impl<T, F> Task for RequestTask<T, F>
+where
+    T: Send,
+    F: FnMut(&mut [&mut Store], Monitor<'_>) -> Result<(T, Vec<i64>), SqlError> + Send,
+{
+    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        // The share is checked only now, because a client can submit many transactions before one is charged.
+        let mut progress = self.progress.lock();
+        progress.result = None;
+        if progress.cpu_time.is_none()
+            && let Some(share) = self.request.0.resources.shares.exceeded(self.request.user(), clock::now())
+        {
+            progress.deferral = Some(share);
+            return Err(Abort::Statement("the transaction was deferred".to_string()));
+        }
+        drop(progress);
+
+        let (result, reply) = match (self.execute(stores), self.options.access) {
+            (Ok((value, _)), Access::Trial) => {
+                (Ok(value), Err(Abort::Statement("a trial run is always rolled back".to_string())))
+            }
+            (Ok((value, counts)), _) => (Ok(value), Ok(counts)),
+            (Err(error), Access::Read) => (Err(error), Ok(Vec::new())),
+            (Err(error), _) => (Err(error.clone()), Err(error.into())),
+        };
+
+        self.progress.lock().result = Some(result);
+        reply
+    }
+
+    fn is_preemptible(&self) -> bool {
+        self.options.access != Access::Read
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_holds_partitions_for_half_of_the_time() {
+        let shares = Shares::default();
+        let transaction = Duration::from_millis(2);
+        let start = clock::now();
+
+        let mut now = start;
+        for _ in 0..1_000 {
+            now = shares.exceeded("analyst", now).map_or(now, |share| share.resume_at) + transaction;
+            shares.charge("analyst", transaction, now);
+            assert!(shares.exceeded("application", now).is_none());
+        }
+
+        assert!((3_980..=4_000).contains(&(now - start).as_millis()), "{:?}", now - start);
+    }
+
+    #[test]
+    fn the_pause_after_a_long_transaction_is_limited() {
+        let shares = Shares::default();
+        let now = clock::now() + Duration::from_secs(60);
+        shares.charge("analyst", Duration::from_secs(9), now);
+        assert_eq!(shares.exceeded("analyst", now).unwrap().resume_at, now + PAUSE_MAX);
+    }
+}
