@@ -2,11 +2,13 @@
 //! client keeps sending taps, and the server must be healthy afterward.
 
 mod connections;
+mod expensive;
 mod frames;
 mod honest;
 mod kafka;
 mod kafka_overload;
 mod raw;
+mod request_limits;
 mod request_memory;
 
 use crate::support::{Server, Settings, http};

@@ -11,7 +11,7 @@ const FOREIGN_MESSAGE_READERS: &[&str] = &[
     "crates/sql/src/script.rs",                          // sqlparser
 ];
 
-fn product_sources() -> impl Iterator<Item = Source> {
+pub(crate) fn product_sources() -> impl Iterator<Item = Source> {
     let is_test = |source: &Source| source.path.contains("/tests/") || source.path.ends_with("tests.rs");
     sources().into_iter().filter(move |source| is_server(source) && !is_test(source))
 }

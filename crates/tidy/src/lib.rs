@@ -5,6 +5,7 @@
 
 mod architecture;
 mod book;
+mod budgets;
 mod dependencies;
 mod documents;
 mod errors;

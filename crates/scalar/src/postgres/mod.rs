@@ -22,7 +22,7 @@ pub use cast::{Coercion, Modifier, can_cast, cast, cast_function};
 pub use integer::{checked_integer, integer_arithmetic};
 pub use io::{input, output};
 pub use jiff::tz::TimeZone;
-pub use overload::{Resolved, function_names, returns_set};
+pub use overload::{Resolved, all_overloads, function_names, returns_set};
 pub(crate) use resolution::ARGUMENTS_MAX;
 pub use resolution::{common_type, comparison_type, mismatch, resolve};
 pub use type_name::parse_type;

@@ -93,6 +93,14 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     OVERLOADS.keys().copied()
 }
 
+/// Returns every supported function, operator and cast, with `element` as the type of polymorphic parameters.
+pub fn all_overloads(element: SqlType) -> impl Iterator<Item = Resolved> {
+    let all = OVERLOADS.values().flatten();
+    all.filter_map(move |overload| {
+        overload.bind(&vec![element; overload.parameters.len()], element, &super::UTC)
+    })
+}
+
 /// Returns the names of the functions that statements can call.
 pub fn function_names() -> impl Iterator<Item = &'static str> {
     names().filter(|name| name.starts_with(char::is_alphabetic))
