@@ -110,7 +110,7 @@ file rows.sql";
 
 const ROWS: &str = "INSERT INTO shops VALUES (1, 'Graz');
 exec tills.insert 1 1 0; exec Open 2 1 0; INSERT INTO tills SELECT nr + 2, shop, 5 FROM tills;
-exec Pay 100 2; exec Audit;
+exec Pay 100 2; exec @Quiesce;
 exec tills.insert 1 1 0;";
 
 #[test]
@@ -128,13 +128,18 @@ fn sqlcmd_file_seeds_rows_once() {
         server.log()
     );
 
-    // The failed start must not have stored any rows.
+    write("rows.sql", "exec Audit;");
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
+    assert!(server.log().contains("cannot run EXEC Audit"), "{}", server.log());
+
+    // The failed starts must not have stored any rows.
     write("rows.sql", ROWS.rsplit_once('\n').unwrap().0);
     server.restart();
     let takings = |server: &Server| ad_hoc::rows(&mut server.connect(), "SELECT * FROM takings");
     assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
 
-    server.wait_for_log("skipped EXEC Audit");
+    server.wait_for_log("skipped EXEC @Quiesce");
     ad_hoc::rows(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
     server.kill();
     write("tills.sql", &format!("CREATE TABLE more (a INTEGER);\n{TILLS}"));

@@ -86,21 +86,22 @@ impl Writer<'_, '_> {
         let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
         match found.filter(is_plain) {
-            Some(found) => return self.call(&found.procedure, Some(found), &values),
-            None if found.is_some() || name.starts_with('@') => {
+            Some(found) => self.call(&found.procedure, Some(found), &values),
+            None if name.starts_with('@') => {
                 self.skipped.insert(format!(
                     "skipped EXEC {name}: this procedure can only be called on a running server"
                 ));
+                Ok(())
             }
-            None => {
-                let unknown =
-                    || Abort::Row(format!("unknown procedure {name}{}", registry.did_you_mean(name)));
-                let reason = registry.unavailable_reason(name).ok_or_else(unknown)?;
-                self.skipped.insert(format!("skipped EXEC {name}: {reason}"));
-            }
+            // Seed statements never run again, so skipping this one would lose its rows.
+            None => Err(Abort::Row(match registry.unavailable_reason(name) {
+                _ if found.is_some() => {
+                    format!("{name} can only be called on a running server; remove this EXEC")
+                }
+                Some(reason) => format!("cannot run EXEC {name}: {reason}"),
+                None => format!("unknown procedure {name}{}", registry.did_you_mean(name)),
+            })),
         }
-
-        Ok(())
     }
 
     fn call(

@@ -3,6 +3,7 @@
 use super::{
     super::{
         Result,
+        deviation::Risk,
         statement::{CreateTopic, Property, Statement},
         tokens::Tokens,
     },
@@ -47,7 +48,13 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool> {
     } else if tokens.accept("ALLOW") {
         topic.allow = roles(tokens)?;
     } else if tokens.accept("PROFILE") {
-        topic.profile = Some(tokens.name_as_written("a profile name")?.text);
+        let profile = tokens.name_as_written("a profile name")?.text;
+        if profile.eq_ignore_ascii_case("retain_compact") {
+            topic.profile = Some(profile);
+        } else {
+            let message = format!("PROFILE {profile} is ignored: the topic has the default retention");
+            tokens.deviate(Risk::Silent, at, message);
+        }
     } else if tokens.accept("FORMAT") {
         let value = tokens.name_as_written("avro, csv, json or protobuf")?.text.to_ascii_lowercase();
         topic.properties.push(Property { name: "topic.format".to_owned(), value, at });

@@ -215,6 +215,7 @@ fn silently_ineffective_clauses_need_consent() {
         "CREATE VIEW v AS SELECT at, COUNT(*) FROM t GROUP BY at USING TTL 5 ON COLUMN at",
         "ALTER TABLE t ALTER COLUMN a INTEGER UNIQUE",
         "CREATE TASK b FROM CLASS a.B",
+        "CREATE OPAQUE TOPIC o PROFILE keep_forever",
         "DR TABLE t",
         "EXPORT TABLE t",
         "FILE lost",
