@@ -99,7 +99,12 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
         produce(&server, "visit_events", &[record("a", "userName")]);
         server.wait_for_log("userName: unknown field; did you mean user_name?");
 
-        deploy_ok(&server, "site", &pack(&policy.replace("warn", "reject")), None);
+        deploy_ok(
+            &server,
+            "site",
+            &pack(&policy.replace(r#""warn""#, "'reject'\noptional_fields = ['code']")),
+            None,
+        );
         produce(&server, "visit_events", &[record("b", "other"), record("c", "user_name")]);
         read(&server, "visit_events.errors", 1);
         assert_eq!(visits(&server), json!([[null], ["xc!ann"]]), "{format}");

@@ -415,24 +415,22 @@ impl<'a> RecordReader<'a> {
         schema: &SchemaFields,
     ) -> Result<(), MessageError> {
         let event = &policy.event;
-        for record in &schema.records {
-            let names = record.names.iter().map(String::as_str);
-            if let Some(warning) = unknown_fields::check(event.unknown_fields, inputs, &record.parent, names)?
-            {
-                self.router.log_misspelling(policy, &warning);
-            }
-        }
-
-        if !event.unknown_fields.rejects_renames() {
-            return Ok(());
-        }
-
-        for &index in schema.undeclared.iter().filter(|index| !inputs[**index].is_optional) {
+        let is_guarded =
+            |index: &&usize| event.unknown_fields.rejects_renames() && !inputs[**index].is_optional;
+        for &index in schema.undeclared.iter().filter(is_guarded) {
             match &schema.unused {
                 Some(unknown) => return Err(unknown_fields::renamed(&inputs[index], unknown)),
                 // Producers commonly leave the timestamp to the server.
                 None if event.fields().get(index).is_some_and(|field| event.is_time(field)) => {}
                 None => return Err(unknown_fields::removed(&inputs[index])),
+            }
+        }
+
+        for record in &schema.records {
+            let names = record.names.iter().map(String::as_str);
+            if let Some(warning) = unknown_fields::check(event.unknown_fields, inputs, &record.parent, names)?
+            {
+                self.router.log_misspelling(policy, &warning);
             }
         }
 

@@ -248,7 +248,7 @@ fn suppression_does_not_affect_rewards() {
 fn test_case_supports_schedules_alerts_and_retries() {
     let mut pack = wallet_with(&[
         ("[alerts]\nstream = \"wallet_alerts\"\n\n[review]", "[review]"),
-        ("alert_if_late = true", ""),
+        ("alert_if_late = true", "unknown_fields = 'ignore'"),
         ("wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])", "wallet.spends.size() > 0"),
         ("set = { \"wallet.tier\" = 0 }", "give = { heat = 1 }"),
     ]);

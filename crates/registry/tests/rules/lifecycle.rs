@@ -290,10 +290,11 @@ fn pack_schema_cannot_inject_packs_or_statements() {
     assert!(found[0].message.contains("or other packs"), "{found:?}");
     assert!(with_end("/*").is_err());
 
-    for end in ["SELECT \"", "INSERT INTO things (owner_id) VALUES (1)"] {
-        let (catalog, pack) = with_end(end).unwrap_or_else(|found| panic!("{found:?}"));
-        assert!(catalog.roles.is_empty() && catalog.packs == [pack], "{end}");
-    }
+    let found = with_end("INSERT INTO things (owner_id) VALUES (1)").map(drop).unwrap_err();
+    assert!(found[0].message.contains("cannot contain rows"), "{found:?}");
+
+    let (catalog, pack) = with_end("SELECT \"").unwrap_or_else(|found| panic!("{found:?}"));
+    assert!(catalog.roles.is_empty() && catalog.packs == [pack]);
 }
 
 #[test]
