@@ -193,8 +193,11 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
             );
         }
 
-        schema +=
-            &format!("CREATE TOPIC {format}_in EXECUTE PROCEDURE {format}_rows.insert FORMAT {format};");
+        // The records lack two of the columns, and have other fields.
+        schema += &format!(
+            "CREATE TOPIC {format}_in EXECUTE PROCEDURE {format}_rows.insert FORMAT {format}
+               PROPERTIES (unknown_fields=ignore);"
+        );
         let at = if format == "avro" { "milliseconds(at)" } else { "at" };
         let policy = format!(
             "policy = 'pay_{format}'
