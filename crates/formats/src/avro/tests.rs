@@ -179,7 +179,9 @@ fn fields_are_found_by_name() {
         assert_eq!(read, expected.map_err(str::to_owned));
     };
     check(&[0, 0, 0, 0, 1, 2, 2, b'?', 4], Ok(vec![Value::Integer(2), Value::Integer(1)]));
-    check(&[0, 0, 0, 0, 2, 2], Ok(vec![Value::Integer(1), Value::Null]));
+    let removed = "parameter b (position 1): the record's schema has no such field; add it, or set the topic \
+                   property unknown_fields=ignore";
+    check(&[0, 0, 0, 0, 2, 2], Err(removed));
     check(&[0, 0, 0, 0, 3, 2], Err("parameter a (position 0): the record has no such field"));
     check(&[0, 0, 0, 0, 4, 2, 2], Err("value: parameter a (position 0) is specified more than once"));
     check(&[0, 0, 0, 0, 1, 2, 9, b'?', 4], Err("value: field x: invalid length -5"));
