@@ -218,8 +218,8 @@ impl Header<'_> {
                 )),
                 None if is_required => errors.push(format!("no column for {name}; use --map {name}=HEADER")),
                 None if !unused.is_empty() && guarded.contains(&name) => errors.push(format!(
-                    "no column for {name}; use --map {name}=HEADER if it has another name, or --map {name}= for \
-                     no column"
+                    "no column for {name}; use --map {name}=HEADER if it has another name, or \
+                     --map {name}= for no column"
                 )),
                 None => optional.push(name),
             }

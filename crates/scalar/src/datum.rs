@@ -160,7 +160,7 @@ impl Datum {
         }
     }
 
-    /// Like [`Datum::to_value`], but rounds a number to 12 decimal places, as VoltDB's operators and results do.
+    /// Like [`Datum::to_value`], but rounds a number to 12 places, as VoltDB's operators and results do.
     pub(crate) fn to_rounded_value(&self) -> Value {
         match self {
             Datum::Decimal(number) if let Some(rounded) = number.to_decimal() => Value::Decimal(rounded),

@@ -80,7 +80,7 @@ impl Decimal {
         Decimal::parse_rounded(&format!("{number:.14}"), DECIMAL_SCALE)
     }
 
-    /// Parses `[+|-]digits[.digits]`, rounding half away from zero to `places` decimal places, and at most 12.
+    /// Parses `[+|-]digits[.digits]`, rounding half away from zero to `places` decimal places, at most 12.
     /// Use it only where the user has requested rounding, and [`str::parse`] otherwise.
     ///
     /// # Errors

@@ -119,8 +119,8 @@ fn converts_avro_types_to_parameter_types() {
     check(price, &[4, 0xff, 0x38], Type::Decimal, Ok(Value::Decimal(Decimal(-2_000_000_000_000))));
     let fine = r#"{"type":"fixed","name":"f","size":2,"logicalType":"decimal","precision":14,"scale":13}"#;
     check(fine, &[0, 20], Type::Decimal, Ok(Value::Decimal(Decimal(2))));
-    let inexact = "parameter p (position 0): 0.0000000000015 has more than the 12 decimal places of a DECIMAL; \
-                   round it, or declare the column as numeric(p, s)";
+    let inexact = "parameter p (position 0): 0.0000000000015 has more than the 12 decimal places of a \
+                   DECIMAL; round it, or declare the column as numeric(p, s)";
     check(fine, &[0, 15], Type::Decimal, Err(inexact));
     check(r#""double""#, &1.5e-12_f64.to_le_bytes(), Type::Decimal, Err(inexact));
     check(r#""float""#, &19.99_f32.to_le_bytes(), Type::Decimal, Ok(Decimal::new(1999, 2).into()));

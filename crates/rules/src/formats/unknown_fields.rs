@@ -105,7 +105,7 @@ pub fn renamed(missing: &Input, unknown: &str) -> MessageError {
 
 /// Returns the error for a record whose schema does not declare the field of `missing`.
 pub fn removed(missing: &Input) -> MessageError {
-    let reason = "is missing from the record's schema; declare the field, or add its column to optional_fields \
-                  in [event]";
+    let reason = "is missing from the record's schema; declare the field, or add its column to \
+                  optional_fields in [event]";
     member_error(missing.member(), reason)
 }
