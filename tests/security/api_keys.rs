@@ -90,7 +90,10 @@ fn api_key_cannot_create_credentials() {
     for ddl in [
         task("new").as_str(),
         "ALTER TASK old ENABLE",
-        "DROP PROCEDURE tidy; CREATE PROCEDURE tidy AS DELETE FROM cards",
+        &format!(
+            "DROP TASK old; DROP PROCEDURE tidy; CREATE PROCEDURE tidy AS DELETE FROM cards; {} DISABLE",
+            task("old")
+        ),
     ] {
         let rejection = ad_hoc::response(&mut volt, ddl).status_text;
         assert!(rejection.contains("instead of an API key"), "{ddl}: {rejection}");

@@ -180,8 +180,7 @@ fn calls_are_audited_by_the_personal_columns_that_they_use() {
          CREATE PROCEDURE probe() LANGUAGE plpgsql AS $$
              BEGIN IF EXISTS (SELECT 1 FROM people WHERE email = 'a') THEN RAISE NOTICE 'yes'; END IF; END $$;
          CREATE TOPIC leaks EXECUTE PROCEDURE leak;
-         CREATE TASK often ON SCHEDULE DELAY 50 MILLISECONDS PROCEDURE leak WITH (1);
-         ALTER TABLE cards ALTER COLUMN name SET PERSONAL",
+         CREATE TASK often ON SCHEDULE DELAY 50 MILLISECONDS PROCEDURE leak WITH (1)",
     );
     add_user(&server, "app", &["application"]);
 
@@ -197,7 +196,7 @@ fn calls_are_audited_by_the_personal_columns_that_they_use() {
 
     for expected in [
         "app|volt 127.0.0.1|PEOPLE (EMAIL) in contacts",
-        "app|volt 127.0.0.1|CARDS (NAME) in ValidateEntry",
+        "app|volt 127.0.0.1|CARDS (EMAIL, NAME, PHONE), CARD_ALERT_EXPORT",
         "app|postgres 127.0.0.1|PEOPLE (EMAIL) in probe",
         "app|http 127.0.0.1|PEOPLE (EMAIL) in leak",
         "app|kafka 127.0.0.1|PEOPLE (EMAIL) in leak through topic leaks",

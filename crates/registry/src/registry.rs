@@ -98,7 +98,7 @@ pub struct RegisteredProcedure {
     pub personal_reads: Option<Box<str>>,
     origin: Origin,
     /// A nonzero number that is unique across all registries, so it also identifies the entry's catalog.
-    pub(crate) serial: u64,
+    pub serial: u64,
 }
 
 static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);

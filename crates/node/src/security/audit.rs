@@ -1,7 +1,13 @@
 //! Delivery of events to the audit log. The leader appends events, and other nodes send theirs to the leader.
 //! Delivery is at-least-once: a batch with an unknown outcome is sent again.
 
-use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN, subject};
+use super::{
+    Security,
+    accounts::Change,
+    backlog::{Backlog, Duplicates},
+    login::PASSWORD_LOGIN,
+    subject,
+};
 use crate::{
     calls::system::SystemCalls,
     peers::{
@@ -12,7 +18,7 @@ use crate::{
 };
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -112,23 +118,27 @@ impl Audit {
         }
     }
 
-    /// Queues an event, or only counts it if it repeats a recent one.
+    /// Queues an event, or only counts it if it repeats a recent one. Returns its counter.
     pub(super) fn record_or_count(
         &self,
         kind: Kind,
         user: &str,
         origin: Option<Origin>,
         subject: impl AsRef<str>,
-    ) {
+    ) -> Arc<Duplicates> {
         let subject = subject.as_ref();
         let event = || self.event(kind, user, origin, subject.to_string());
-        if self.backlog.lock().push_or_count(kind, user, (origin, subject), event) {
+        let (is_queued, duplicates) = self.backlog.lock().push_or_count(kind, user, (origin, subject), event);
+        if is_queued {
             self.wakeup.notify_one();
         }
+
+        duplicates
     }
 
     /// Records the writes and the reads of personal data of a call, whichever port or feature makes it.
-    /// `through` is the kind and name of the topic or task that makes the call.
+    /// `through` is the kind and name of the topic or task that makes the call. Returns the counter of the
+    /// read, if there is one.
     #[inline]
     pub(super) fn record_call(
         &self,
@@ -136,7 +146,7 @@ impl Audit {
         origin: Option<Origin>,
         called: &RegisteredProcedure,
         through: Option<(&str, &str)>,
-    ) {
+    ) -> Option<Arc<Duplicates>> {
         let record = |kind, subject: &str| match through {
             Some((feature, name)) => {
                 self.record_or_count(kind, user, origin, format!("{subject} through {feature} {name}"))
@@ -147,9 +157,7 @@ impl Audit {
         if called.is_audited() {
             record(Kind::Write, &called.procedure.name);
         }
-        if let Some(reads) = &called.personal_reads {
-            record(Kind::PersonalRead, reads);
-        }
+        called.personal_reads.as_deref().map(|reads| record(Kind::PersonalRead, reads))
     }
 
     /// Queues an event in full, using several rows if necessary. [`Audit::flush`] waits for them.

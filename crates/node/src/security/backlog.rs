@@ -9,6 +9,10 @@ use rustc_hash::FxHashMap;
 use std::{
     collections::VecDeque,
     hash::{BuildHasher, Hash, RandomState},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 use tollgate_config::limits;
 use tollgate_procedures::builtin::audit::{AuditEvent, TEXT_BYTES_MAX};
@@ -26,7 +30,7 @@ pub(super) struct Backlog {
     /// Events whose duplicates are being counted, oldest first.
     counted: VecDeque<Counted>,
     /// Number of duplicates by [`Counted::key`].
-    duplicates: FxHashMap<u64, u64>,
+    duplicates: FxHashMap<u64, Arc<Duplicates>>,
     /// Number of distinct events by [`Counted::group`].
     distinct: FxHashMap<u64, usize>,
     /// Randomly keyed, so that clients cannot construct collisions.
@@ -41,6 +45,29 @@ struct Counted {
     key: u64,
 }
 
+/// The number of duplicates of one event. A hot path can keep it and count without locking the backlog.
+#[derive(Default)]
+pub(super) struct Duplicates(AtomicU64);
+
+impl Duplicates {
+    const CLOSED: u64 = 1 << 63;
+
+    /// Counts a duplicate. Returns `false` if the window has ended, and the event must be queued again.
+    #[inline]
+    pub(super) fn count(&self) -> bool {
+        self.0.fetch_add(1, Relaxed) < Self::CLOSED
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.0.load(Relaxed) < Self::CLOSED
+    }
+
+    /// Ends the window and returns the count.
+    fn close(&self) -> u64 {
+        self.0.swap(Self::CLOSED, Relaxed)
+    }
+}
+
 impl Backlog {
     pub(super) fn push(&mut self, event: AuditEvent) {
         if self.waiting.len() < limits::AUDIT_EVENTS_WAITING_MAX {
@@ -50,15 +77,15 @@ impl Backlog {
         }
     }
 
-    /// Queues a new event or counts a repeated one, in constant time. Returns whether it was queued. `detail`
-    /// identifies the origin and the subject, so that a repeat allocates nothing.
+    /// Queues a new event or counts a repeated one, in constant time. Returns whether it was queued, and its
+    /// counter. `detail` identifies the origin and the subject, so that a repeat allocates nothing.
     pub(super) fn push_or_count(
         &mut self,
         kind: Kind,
         user: &str,
         detail: impl Hash,
         event: impl FnOnce() -> AuditEvent,
-    ) -> bool {
+    ) -> (bool, Arc<Duplicates>) {
         let group = self.hasher.hash_one((kind, user));
         let mut key = self.hasher.hash_one((group, detail));
         let distinct = self.distinct.entry(group).or_default();
@@ -67,9 +94,9 @@ impl Backlog {
         if *distinct >= limits::AUDIT_DISTINCT_EVENTS_MAX && !self.duplicates.contains_key(&key) {
             key = group;
         }
-        if let Some(count) = self.duplicates.get_mut(&key) {
-            *count += 1;
-            return false;
+        if let Some(duplicates) = self.duplicates.get(&key) {
+            duplicates.count();
+            return (false, duplicates.clone());
         }
 
         let mut event = event();
@@ -81,11 +108,11 @@ impl Backlog {
 
         event.subject.shrink_to_fit();
         *distinct += 1;
-        self.duplicates.insert(key, 0);
+        let duplicates = self.duplicates.entry(key).or_default().clone();
         self.counted.push_back(Counted { first: event.clone(), group, key });
         debug_assert_eq!(self.counted.len(), self.duplicates.len(), "each counted event needs a counter");
         self.push(event);
-        true
+        (true, duplicates)
     }
 
     /// Queues the duplicate counts whose window has ended, or all counts if `is_shutdown` is set.
@@ -101,7 +128,7 @@ impl Backlog {
                 self.distinct.insert(group, distinct - 1);
             }
 
-            let count = self.duplicates.remove(&key).unwrap_or(0);
+            let count = self.duplicates.remove(&key).map_or(0, |duplicates| duplicates.close());
             if count > 0 {
                 let subject = format!("{} ({count} more within a minute)", first.subject);
                 self.push(AuditEvent { at_us: now_us, subject, ..first });
@@ -142,7 +169,7 @@ mod tests {
     }
 
     fn offer(backlog: &mut Backlog, kind: Kind, event: AuditEvent) -> bool {
-        backlog.push_or_count(kind, &event.user_name, &event.subject, || event.clone())
+        backlog.push_or_count(kind, &event.user_name, &event.subject, || event.clone()).0
     }
 
     fn subjects(backlog: &Backlog) -> Vec<String> {
@@ -163,6 +190,17 @@ mod tests {
         backlog.flush_counts(DEDUP_WINDOW_US + 5, false);
         assert_eq!(subjects(&backlog), ["a", "b", "a (2 more within a minute)"]);
         assert!(offer(&mut backlog, Kind::Refusal, event("a", DEDUP_WINDOW_US + 6)));
+    }
+
+    #[test]
+    fn retained_counter_counts_until_its_window_ends() {
+        let mut backlog = Backlog::default();
+        let (_, duplicates) = backlog.push_or_count(Kind::Refusal, "ann", "a", || event("a", 0));
+        assert!(duplicates.count());
+
+        backlog.flush_counts(DEDUP_WINDOW_US, false);
+        assert!(!duplicates.count());
+        assert_eq!(subjects(&backlog), ["a", "a (1 more within a minute)"]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::{
     accounts::Identity,
     api_key,
     audit::{Kind, Origin},
+    backlog::Duplicates,
     subject,
 };
 use crate::{calls::schema_change::SchemaRejection, ports::client::ClientIdentity};
@@ -56,6 +57,13 @@ pub struct Caller {
     pub(super) privileges: Arc<Privileges>,
     /// The generation of the accounts from which the privileges were computed.
     pub(super) generation: i64,
+    pub(super) read_counters: Arc<Mutex<Vec<ReadCounter>>>,
+}
+
+/// The audit counter for a caller's reads of personal data through one procedure.
+pub(super) struct ReadCounter {
+    procedure_serial: u64,
+    duplicates: Arc<Duplicates>,
 }
 
 /// The audit record of a change in flight. Clones share the record. If the last one is dropped unfinished,
@@ -368,8 +376,29 @@ impl Caller {
             self.check_unmaskable(catalog, registered)?;
         }
 
-        self.security.audit.record_call(self.name().unwrap_or_default(), Some(self.origin), registered, None);
+        self.audit_call(registered);
         Ok(())
+    }
+
+    /// Records a call. Policies and compiled procedures are the application's regular traffic, so their
+    /// repeated reads are counted without the lock that all connections share.
+    #[inline]
+    fn audit_call(&self, called: &RegisteredProcedure) {
+        let record = || {
+            self.security.audit.record_call(self.name().unwrap_or_default(), Some(self.origin), called, None)
+        };
+        if called.personal_reads.is_none() || called.is_audited() {
+            record();
+            return;
+        }
+
+        let procedure_serial = called.serial;
+        let mut counters = self.read_counters.lock();
+        let counter = counters.iter().find(|counter| counter.procedure_serial == procedure_serial);
+        if !counter.is_some_and(|counter| counter.duplicates.count()) {
+            counters.retain(|counter| counter.duplicates.is_open());
+            counters.extend(record().map(|duplicates| ReadCounter { procedure_serial, duplicates }));
+        }
     }
 
     /// Fails for the generated procedures that return personal data, because results cannot be masked. The

@@ -99,7 +99,14 @@ impl Security {
     /// Returns a caller for a client that has not logged in.
     pub fn anonymous(self: &Arc<Self>, origin: Origin) -> Caller {
         let (generation, privileges) = self.privileges_of(None);
-        Caller { security: self.clone(), identity: None, origin, privileges, generation }
+        Caller {
+            security: self.clone(),
+            identity: None,
+            origin,
+            privileges,
+            generation,
+            read_counters: Arc::default(),
+        }
     }
 
     /// Returns the caller for `identity`, or `None` if the user is unknown or denied access.
@@ -112,6 +119,7 @@ impl Security {
             origin,
             privileges,
             generation: accounts.generation,
+            read_counters: Arc::default(),
         })
     }
 
