@@ -5,6 +5,8 @@ use std::sync::Arc;
 use tollgate_schema::{catalog::Catalog, mask::PersonalReads, types::Type, value::Value};
 use tollgate_sql::SqlError;
 
+pub use tollgate_sql::TokenRole;
+
 /// Resolves a name to a callee.
 pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, SqlError>;
 
@@ -12,6 +14,9 @@ pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, SqlError>;
 pub trait Callee: Send + Sync {
     /// Returns the parameters. A call may omit the nullable ones, for which NULL selects the default.
     fn parameters(&self) -> &[Parameter];
+
+    /// Returns whether a parameter takes a token. See [`crate::plpgsql::SqlParameter::token_role`].
+    fn token_role(&self, position: usize) -> TokenRole;
 
     /// Returns the lowercase names and the types of the result columns.
     fn columns(&self) -> &[(String, Type)];

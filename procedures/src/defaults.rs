@@ -60,7 +60,8 @@ pub fn retired_stub(procedure: &Procedure) -> Procedure {
     };
 
     let stub = Procedure::new(&procedure.name, procedure.parameters.clone(), procedure.kind, code);
-    Procedure { prepared_parameters: procedure.prepared_parameters.clone(), ..stub }.bounded()
+    let prepared_parameters = procedure.prepared_parameters.clone();
+    Procedure { prepared_parameters, token_parameters: procedure.token_parameters.clone(), ..stub }.bounded()
 }
 
 fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedure {
@@ -97,12 +98,15 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
         None => Kind::Anywhere,
     };
 
+    let token_parameters =
+        (0..parameters.len()).filter(|position| def.columns[parameters[*position]].is_token()).collect();
     let parameters = parameters
         .iter()
         .enumerate()
         .map(|(position, &column)| parameter(def, column, position, action))
         .collect();
     let mut procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
+    procedure.token_parameters = token_parameters;
 
     procedure.personal_reads.insert(PersonalReads::default()).add_columns(catalog, table, |column| {
         match action {

@@ -29,6 +29,7 @@ pub mod results;
 pub mod sql;
 pub mod system_call;
 pub mod tasks;
+mod tokens;
 pub mod transaction;
 
 pub use abort::Abort;

@@ -46,10 +46,11 @@ pub fn procedures() -> Vec<Procedure> {
     let single_parameters = parameters(&[key, table, upsert, rows]);
     let multi_parameters = parameters(&[table, upsert, rows]);
 
-    vec![
+    let loaders = [
         Procedure::new("@LoadSinglepartitionTable", single_parameters, Kind::Single { parameter: 0 }, single),
         Procedure::new("@LoadMultipartitionTable", multi_parameters, Kind::Multi, multi),
-    ]
+    ];
+    loaders.map(|loader| Procedure { takes_rows: true, ..loader }).into()
 }
 
 /// One `table, upsert, rows` parameter group.

@@ -59,6 +59,10 @@ pub struct Procedure {
     pub signature: Option<std::sync::Arc<crate::plpgsql::Signature>>,
     /// The parameters that `code` receives, if the server computes them from `parameters` before routing.
     pub prepared_parameters: Option<Vec<Parameter>>,
+    /// The positions of the [routed parameters](Procedure::routed_parameters) that have the type `TOKEN`.
+    pub token_parameters: Vec<usize>,
+    /// Whether the arguments include tables of rows, each after the name of its target table.
+    pub takes_rows: bool,
     pub kind: Kind,
     /// Writes by a read-only procedure abort it.
     pub read_only: bool,
@@ -94,6 +98,8 @@ impl Procedure {
             result_columns: Vec::new(),
             signature: None,
             prepared_parameters: None,
+            token_parameters: Vec::new(),
+            takes_rows: false,
             kind,
             read_only: false,
             internal: false,
@@ -158,6 +164,21 @@ impl Procedure {
     pub fn partitioned_by(mut self, parameter: usize) -> Procedure {
         assert!(parameter < self.parameters.len(), "{} has no parameter {parameter}", self.name);
         self.kind = Kind::Single { parameter };
+        self
+    }
+
+    /// Gives the named string parameters the type `TOKEN`. Callers send numbers, and the code gets tokens.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a parameter does not exist.
+    pub fn tokenizing<const N: usize>(mut self, names: [&str; N]) -> Procedure {
+        let position = |name: &str| {
+            let position = self.parameters.iter().position(|parameter| parameter.name == name);
+            position.unwrap_or_else(|| panic!("{} has no parameter {name}", self.name))
+        };
+
+        self.token_parameters = names.map(position).to_vec();
         self
     }
 

@@ -56,6 +56,7 @@ fn compile(
         None => compile_sql(declaration, declaration.statements()?, catalog, budget),
     };
 
+    let procedure = procedure.and_then(|procedure| check_token_key(declaration, catalog, procedure));
     let tables = declaration.partition.iter().map(|clause| catalog.table(clause.table).name.clone());
     // Prefetch string data too, because an UPDATE copies the whole row.
     Some(procedure.map(|procedure| Procedure {
@@ -63,6 +64,26 @@ fn compile(
         reads_tables: tables.collect(),
         ..procedure
     }))
+}
+
+/// Rejects a procedure whose calls would be routed by a number, although its rows are placed by a token.
+fn check_token_key(
+    declaration: &ProcedureDecl,
+    catalog: &Catalog,
+    procedure: Procedure,
+) -> Result<Procedure, SqlError> {
+    match &declaration.partition {
+        Some(clause)
+            if catalog.table(clause.table).columns[clause.column].is_token()
+                && !procedure.token_parameters.contains(&clause.parameter) =>
+        {
+            Err(SqlError::syntax(
+                "the partitioning column is a TOKEN, so the partitioning parameter must be declared or cast \
+                 as TOKEN",
+            ))
+        }
+        _ => Ok(procedure),
+    }
 }
 
 /// Returns an error if a procedure or view cannot be planned in `after`. Those that were already
@@ -192,6 +213,9 @@ fn compile_sql(
     procedure.result_types =
         tables.iter().map(|table| table.iter().map(|(_, column_type)| *column_type).collect()).collect();
     procedure.result_columns = tables.pop().unwrap_or_default();
+    procedure.token_parameters = (0..plans.parameters.len())
+        .filter(|position| plans.parameters[*position].token_role.is_token())
+        .collect();
     procedure.read_only = !writes;
     procedure.personal_reads = Some(personal_reads);
     Ok(procedure)

@@ -8,6 +8,7 @@
 //! - [`codec`]: VoltDB's wire encoding of values, parameters and result tables.
 //! - [`ring`] maps keys to partitions, [`mask`] hides personal data, and [`suggest`] corrects misspelled
 //!   names.
+//! - [`token`]: the type that replaces card numbers. [`redact`] removes them from untyped text.
 
 pub mod catalog;
 pub mod codec;
@@ -21,11 +22,13 @@ pub mod lexer;
 pub mod mask;
 pub mod plpgsql;
 pub mod record;
+pub mod redact;
 pub mod refinement;
 pub mod ring;
 pub mod row;
 pub mod suggest;
 pub mod task;
+pub mod token;
 pub mod types;
 pub mod value;
 

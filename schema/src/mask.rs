@@ -73,6 +73,11 @@ impl Mask {
             }
         }
 
+        // A masked token is not a token.
+        for column in table.columns.iter_mut().filter(|column| column.is_token()) {
+            column.refinement = None;
+        }
+
         table.has_personal().then_some(Mask { table })
     }
 

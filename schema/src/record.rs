@@ -161,7 +161,11 @@ pub fn encode(
     tail: &mut Vec<u8>,
 ) -> Result<(), RowError> {
     let converted;
-    let value = if is_of_type(value, column.column_type) && column.refinement.is_none() {
+    let is_exact = match value {
+        Value::Varchar(text) if column.is_token() => crate::token::is_token(text),
+        _ => is_of_type(value, column.column_type) && column.refinement.is_none(),
+    };
+    let value = if is_exact {
         value
     } else {
         converted =

@@ -1,6 +1,7 @@
-//! PostgreSQL column types that restrict a storage type, such as `NUMERIC(10, 2)` and `DATE`.
+//! Column types that restrict a storage type: `TOKEN`, and PostgreSQL's types such as `NUMERIC(10, 2)`.
 
 use crate::{
+    token::{TOKEN, is_token},
     types::{TEXT, Type},
     value::{
         ConvertError, Decimal, Value, convert,
@@ -12,7 +13,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A PostgreSQL type whose values are a subset of those of a storage [`Type`]. The time types hold the
+/// A type whose values are a subset of those of a storage [`Type`]. The time types hold the
 /// declared number of fractional digits, from 0 to 6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refinement {
@@ -33,6 +34,8 @@ pub enum Refinement {
     Varchar,
     Json,
     Jsonb,
+    /// See [`crate::token`].
+    Token,
 }
 
 /// The complete type of a column. It is displayed as DDL that means the same in both dialects if it has a
@@ -98,9 +101,10 @@ impl DeclaredType {
             (None, _) => convert(value, self.storage)?,
         };
 
-        refinement
-            .round(&value)
-            .ok_or_else(|| ConvertError::Overflow { value: value.to_string(), refinement })
+        refinement.round(&value).ok_or_else(|| match refinement {
+            Refinement::Token => ConvertError::NoToken,
+            _ => ConvertError::Overflow { value: value.to_string(), refinement },
+        })
     }
 }
 
@@ -111,6 +115,7 @@ impl Refinement {
             Refinement::Numeric { .. } => Type::Decimal,
             Refinement::Real => Type::Float,
             Refinement::Varchar | Refinement::Json | Refinement::Jsonb => TEXT,
+            Refinement::Token => TOKEN.storage,
             _ => Type::Timestamp,
         }
     }
@@ -160,6 +165,7 @@ impl Refinement {
                     None
                 }
             }
+            (Refinement::Token, Value::Varchar(text)) if !is_token(text) => None,
             (_, Value::Timestamp(micros)) => round_time(*micros, EPOCH_US),
             _ => Some(value.clone()),
         }
@@ -184,6 +190,7 @@ impl fmt::Display for Refinement {
             Refinement::Varchar => "VARCHAR",
             Refinement::Json => "JSON",
             Refinement::Jsonb => "JSONB",
+            Refinement::Token => "TOKEN",
         })?;
 
         if let Some(digits) = self.time_precision() {
@@ -196,6 +203,7 @@ impl fmt::Display for Refinement {
 impl fmt::Display for DeclaredType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.refinement {
+            Some(Refinement::Token) => Refinement::Token.fmt(f),
             Some(refinement) => write!(f, "PG_CATALOG.{refinement}"),
             None => self.storage.fmt(f),
         }

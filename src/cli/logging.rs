@@ -1,4 +1,4 @@
-//! The diagnostic log on standard error, as text or as JSON lines.
+//! The diagnostic log on standard error, as text or as JSON lines. Card numbers are redacted.
 
 use super::output::{escape_json, log_fields, print_error};
 use anyhow::Result;
@@ -9,6 +9,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 use tollgate_config::LogFormat;
+use tollgate_schema::redact;
 use tollgate_sys::logging::{self, Stderr};
 use tracing_subscriber::EnvFilter;
 
@@ -28,7 +29,7 @@ pub(super) fn start_logging(level: &str, format: LogFormat) -> Result<()> {
 
     match format {
         LogFormat::Text => {
-            let builder = builder.with_writer(|| Stderr).fmt_fields(log_fields());
+            let builder = builder.with_writer(|| TextWriter).fmt_fields(log_fields());
             let _ = builder.with_ansi(io::stderr().is_terminal()).try_init();
         }
         LogFormat::Json => {
@@ -58,13 +59,36 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     tracing::error!(target: FAILURE, thread = thread.name(), backtrace, "{panic}");
 }
 
+/// A writer of whole text lines.
+struct TextWriter;
+
+impl Write for TextWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        Stderr.write_all(&redact::bytes(line))?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// A writer of whole JSON lines that escapes the invisible characters that JSON allows in strings.
 struct JsonWriter;
 
 impl Write for JsonWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let escaped = escape_json(String::from_utf8_lossy(line).trim_end()) + "\n";
-        Stderr.write_all(escaped.as_bytes())?;
+        let mut redacted = escaped.clone().into_bytes();
+        for number in redact::card_numbers(escaped.as_bytes()) {
+            // A numeric field is never a client's text, and must remain a valid number.
+            let before = escaped[..number.start].trim_end_matches('-');
+            if !before.ends_with("\":") || before.ends_with("\\\":") {
+                redact::mask(&mut redacted[number]);
+            }
+        }
+
+        Stderr.write_all(&redacted)?;
         Ok(line.len())
     }
 

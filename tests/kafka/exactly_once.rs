@@ -186,6 +186,7 @@ impl Harness {
             count: sent.records.len() as i32,
             home: sent.home(),
             dead_letters: None,
+            redacts_records: false,
             topic_name: "topic",
         });
 

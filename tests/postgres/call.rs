@@ -102,7 +102,8 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
     deploy(6);
     let mut client = PostgresClient::connect(server.postgres);
     let body = "DECLARE result text; BEGIN FOR i IN 1..8 LOOP
-        SELECT action INTO result FROM pay('411100' || i, phone); actions := concat(actions, left(result, 1));
+        SELECT action INTO result FROM pay(('tok_' || md5(i::text))::token, phone);
+        actions := concat(actions, left(result, 1));
         END LOOP; END";
     assert_like(&client.query(&procedure("burst(phone bigint, OUT actions text)", body)), "C CREATE…");
     assert_eq!(client.query("CALL burst(1, NULL)"), "T; D AAAAAARR; C CALL; Z I");
@@ -111,7 +112,7 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
     assert_eq!(client.query("CALL burst(2, NULL)"), "T; D AARRRRRR; C CALL; Z I");
     assert_like(&client.query("CALL burst(NULL, NULL)"), "E …policy shop.pay: …device…must not be NULL…");
 
-    let stored = "SELECT count(DISTINCT card), count(*) FILTER (WHERE card LIKE '4111%') FROM pays";
+    let stored = "SELECT count(DISTINCT card), count(*) FILTER (WHERE card NOT LIKE 'tok_%') FROM pays";
     assert_like(&client.query(stored), "T; D 8|0; C …");
     assert_like(&client.query(&procedure("typo()", "BEGIN PERFORM shop.pai(); END")), "E …shop.pay…");
 }

@@ -155,22 +155,11 @@ fn json_and_csv_are_tokenized_and_require_the_key() {
     let query = format!("SELECT COUNT(*) FROM uses WHERE pan = '{}'", token(&server, PAN));
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &[query.into()]), Some(Value::BigInt(2)));
 
-    // Writes that bypass the policy must supply a token.
+    // The policy's `tokens` also applies to other writers, and to the column's copy in the stream.
     let mut connection = server.connect();
-    for (number, is_accepted) in [(PAN.to_string(), false), (token(&server, PAN), true)] {
-        let writes = [
-            ("USES.insert", vec![Value::from(&*number), Value::Timestamp(1)]),
-            ("@AdHoc", vec![format!("INSERT INTO uses VALUES ('{number}', NOW)").into()]),
-            ("@AdHoc", vec![format!("INSERT INTO outbox VALUES ('{number}')").into()]),
-        ];
-
-        for (procedure, parameters) in writes {
-            let response = format!("{:?}", connection.call(procedure, &parameters).unwrap());
-            assert_eq!(response.contains(".PAN is tokenized"), !is_accepted, "{response}");
-        }
-    }
+    line::succeed(&mut connection, "USES.insert", &[PAN.into(), Value::Timestamp(1)]);
+    line::succeed(&mut connection, "@AdHoc", &[format!("INSERT INTO outbox VALUES ('{PAN}')").into()]);
     produce(&server, "past_lines", &[format!("{PAN},2026-01-01 00:00:00")]);
-    assert!(read(&server, "past_lines.errors", 1)[0].payload().is_none());
     assert_only_tokens_are_stored(&mut server, &[PAN]);
 
     server.change_config(KEY_LINE, "");
@@ -192,14 +181,7 @@ fn rollback_cannot_disable_tokenization() {
         deploy_ok(&server, "uses", &[("schema.sql", schema), ("uses.toml", policy)], None);
     }
 
-    let rejected = http::post(server.http, "/api/v1/packs/uses/rollback", JSON, "{}").expect("a response");
-    assert!(
-        rejected.status >= 400
-            && rejected.body.contains("would store the tokenized column USES.pan in plaintext"),
-        "{}",
-        rejected.body
-    );
-
+    post(&server, "/api/v1/packs/uses/rollback", JSON, "{}", 200);
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
     assert_only_tokens_are_stored(&mut server, &[PAN]);
 }

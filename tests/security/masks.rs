@@ -383,6 +383,11 @@ fn tokenizing_through_list_requires_personal_permission() {
     assert_eq!(change("clerk", "4111111111111111"), [403; 2]);
     assert_eq!(change("clerk", "tok_0123456789abcdef0123456789abcdef"), [200; 2]);
     assert_eq!(change("admin", "4111111111111111"), [200; 2]);
+
+    // A query could otherwise try every number.
+    add_user(&server, "analyst", &["sqlread"]);
+    let query = "SELECT count(*) FROM pays WHERE card = '4111111111111111'";
+    assert!(postgres(&server, "analyst").query(query).contains("requires the PERSONAL permission"));
 }
 
 #[test]

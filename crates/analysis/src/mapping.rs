@@ -5,10 +5,7 @@ use std::borrow::Cow;
 use tollgate_procedures::parameter::Parameter;
 use tollgate_rules::{
     Policies, Policy, decision_id,
-    formats::{
-        field_value, prepare,
-        tokens::{self, TokenKey},
-    },
+    formats::{field_value, prepare, tokens::TokenKey},
     model::{Conversion, ImportDefaults, iso},
 };
 use tollgate_schema::{
@@ -100,7 +97,8 @@ pub struct RowError {
 
 impl RowError {
     /// Creates an error about the row as a whole.
-    pub fn new(message: String) -> RowError {
+    pub fn new(mut message: String) -> RowError {
+        tollgate_schema::redact::in_place(&mut message);
         RowError { column: None, message }
     }
 }
@@ -351,9 +349,9 @@ impl ColumnMapping {
         mut buffer: Vec<Value>,
     ) -> Result<PastEvent<'r>, RowError> {
         let event = &policy.event;
-        let invalid = |column: usize, reason: String| {
-            let message = tokens::masked(event, format!("{}: {reason}", self.headers[column]));
-            RowError { column: Some(column), message }
+        let invalid = |column: usize, reason: String| RowError {
+            column: Some(column),
+            ..RowError::new(format!("{}: {reason}", self.headers[column]))
         };
         let text_in =
             |column: usize| Some((column, cell(column)?.trim())).filter(|(_, text)| !text.is_empty());

@@ -34,7 +34,7 @@ pub(crate) async fn decide(
 ) -> Result<PolicyResponse> {
     let endpoint = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let message = endpoint.format.read(body, &endpoint.inputs, policy.event.fields());
-    let message = message.map_err(|error| policies::parse_error(policy, error))?;
+    let message = message.map_err(policies::parse_error)?;
 
     // Fields that transactions share are copied into every event, its prepared form and its fallback row.
     budget::reserve_request(

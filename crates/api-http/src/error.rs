@@ -18,6 +18,7 @@ use tollgate_rules::PackError;
 use tollgate_schema::{
     codec::{response::Response as VoltResponse, status::Status},
     ddl::Position,
+    redact,
 };
 use tollgate_sys::memory_pool::OutOfMemory;
 
@@ -263,8 +264,8 @@ impl IntoResponse for ApiError {
         let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
         let details = ErrorDetails {
             code: self.code.to_string(),
-            message: self.message,
-            parameter: self.parameter,
+            message: redact::text(&self.message).into_owned(),
+            parameter: self.parameter.map(|name| redact::text(&name).into_owned()),
             line,
             column,
             sqlstate: self.sqlstate.map(String::from),

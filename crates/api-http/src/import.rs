@@ -17,11 +17,7 @@ use tollgate_analysis::{
     mapping::{ColumnMapping, RowError},
 };
 use tollgate_node::{calls::system, security::Caller};
-use tollgate_rules::{
-    Policy, PolicyName,
-    formats::tokens::{TokenKey, masked},
-    model::ImportDefaults,
-};
+use tollgate_rules::{Policy, PolicyName, formats::tokens::TokenKey, model::ImportDefaults};
 use utoipa::ToSchema;
 
 /// Maximum number of events per transaction. The transaction blocks all partitions, so it must be short.
@@ -200,8 +196,7 @@ async fn import_events(
 
     let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
     // In a file without a header, the column names are the values of the first event.
-    let mapping =
-        mapping.map_err(|error| ApiError::parameter("columns", masked(&policy.event, error.to_string())))?;
+    let mapping = mapping.map_err(|error| ApiError::parameter("columns", error.to_string()))?;
 
     let warnings =
         mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));

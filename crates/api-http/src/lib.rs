@@ -98,6 +98,6 @@ pub fn routes(
 pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, error::ApiError> {
     let mut parameters = Vec::new();
     let raw = parameters::RawParameters::from_body(body);
-    let written = raw.and_then(|raw| raw.write(procedure, None, &mut parameters));
+    let written = raw.and_then(|raw| raw.write(procedure, &mut parameters));
     written.map(|()| parameters)
 }

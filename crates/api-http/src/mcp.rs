@@ -167,7 +167,7 @@ async fn send_mcp_message(
             let is_error = outcome.is_err();
             let text = match outcome {
                 Ok(json) => json.to_string(),
-                Err(message) => message,
+                Err(message) => tollgate_schema::redact::text(&message).into_owned(),
             };
             json!({ "content": [{ "type": "text", "text": text }], "isError": is_error })
         }

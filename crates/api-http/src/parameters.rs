@@ -7,7 +7,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use tollgate_procedures::{Procedure, json, parameter::Parameter};
-use tollgate_rules::{Policy, formats::tokens};
 use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, value::Value};
 use utoipa::ToSchema;
 
@@ -78,19 +77,7 @@ impl<'a> RawParameters<'a> {
     }
 
     /// Encodes the values as the procedure's parameter set, and appends it to `out`.
-    pub(crate) fn write(
-        &self,
-        procedure: &Procedure,
-        policy: Option<&Policy>,
-        out: &mut Vec<u8>,
-    ) -> Result<()> {
-        self.write_values(procedure, out).map_err(|error| match policy {
-            Some(policy) => ApiError { message: tokens::masked(&policy.event, error.message), ..error },
-            None => error,
-        })
-    }
-
-    fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<()> {
+    pub(crate) fn write(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<()> {
         let values = match self {
             RawParameters::Positional(supplied) => in_order(procedure, supplied)?,
             RawParameters::Named(supplied) => by_name(procedure, supplied)?,
@@ -222,7 +209,7 @@ mod tests {
 
     fn encode(json: &str) -> Result<Vec<Value>, ApiError> {
         let mut out = Vec::new();
-        RawParameters::from_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
+        RawParameters::from_body(json.as_bytes())?.write(&procedure(), &mut out)?;
         let reader = ParamReader::new(&out).unwrap();
         Ok(reader.map(|param| param.unwrap().to_value().unwrap()).collect())
     }
@@ -265,7 +252,7 @@ mod tests {
         let first_value = |set: &[u8]| ParamReader::new(set).unwrap().next().unwrap().unwrap().to_value();
 
         let mut set = Vec::new();
-        let result = RawParameters::from_json(&object).unwrap().write(&procedure, None, &mut set);
+        let result = RawParameters::from_json(&object).unwrap().write(&procedure, &mut set);
         let from_call = result.ok().and_then(|()| first_value(&set));
 
         set.clear();
@@ -396,7 +383,7 @@ mod tests {
         let omitted = |name: &str, json: &str| {
             let mut out = Vec::new();
             let procedure = &registry.get(registry.find(name).unwrap()).procedure;
-            RawParameters::from_json(json).unwrap().write(procedure, None, &mut out)?;
+            RawParameters::from_json(json).unwrap().write(procedure, &mut out)?;
             let params = ParamReader::new(&out).unwrap();
             Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
         };

@@ -27,7 +27,7 @@ use tollgate_rules::{
     Policy,
     formats::{
         json_event::{self, MessageError},
-        json_response, prepare, tokens,
+        json_response, prepare,
     },
     model::Format,
     runtime::{decide, dry_run::DETAIL_COLUMNS},
@@ -244,7 +244,7 @@ fn encode_event(
         policy.event.unknown_fields,
         &mut parameters,
     )
-    .map_err(|error| parse_error(policy, error))?;
+    .map_err(parse_error)?;
 
     if let Some(warning) = warning {
         context.router.log_misspelling(policy, warning);
@@ -259,13 +259,11 @@ fn encode_event(
     Ok(parameters)
 }
 
-pub(crate) fn parse_error(policy: &Policy, error: MessageError) -> ApiError {
+pub(crate) fn parse_error(error: MessageError) -> ApiError {
     match error {
-        MessageError::Malformed(_) => {
-            ApiError::malformed(tokens::masked(&policy.event, format!("invalid request body: {error}")))
-        }
+        MessageError::Malformed(_) => ApiError::malformed(format!("invalid request body: {error}")),
         MessageError::Member { member, reason } => {
-            let error = ApiError::parameter(&member, tokens::masked(&policy.event, reason));
+            let error = ApiError::parameter(&member, reason);
             ApiError { is_message_path: true, ..error }
         }
     }

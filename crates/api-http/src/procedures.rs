@@ -61,15 +61,8 @@ async fn call_procedure(
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
-    {
-        let registry = context.router.registry();
-        let registered = registry.get(procedure);
-        RawParameters::from_body(&body)?.write(
-            &registered.procedure,
-            registered.policy.as_deref(),
-            &mut parameters,
-        )?;
-    }
+    RawParameters::from_body(&body)?
+        .write(&context.router.registry().get(procedure).procedure, &mut parameters)?;
 
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;

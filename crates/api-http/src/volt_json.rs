@@ -261,10 +261,10 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
         return system(api, caller, fields).await.map_err(to_system_error);
     }
 
-    let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
+    let (procedure, declared, _) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
     RawParameters::from_json(&fields.parameters)
-        .and_then(|raw| raw.write(&declared, policy.as_deref(), &mut parameters))
+        .and_then(|raw| raw.write(&declared, &mut parameters))
         .map_err(to_system_error)?;
 
     let call = SingleCall { procedure, parameters, destination: None, identity: None };
@@ -346,10 +346,11 @@ fn hashed_password(digits: &str) -> Option<PasswordHash> {
 }
 
 fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>> {
+    let status_text = response.status_text.map(tollgate_schema::redact::text);
     to_json(&VoltResult {
         status: response.status.code(),
         appstatus: response.app_status,
-        statusstring: response.status_text,
+        statusstring: status_text.as_deref(),
         appstatusstring: response.app_status_text,
         results: match form {
             Form::Arrays => VoltTables::Arrays(ByTable(response.tables, VoltTable::new)),

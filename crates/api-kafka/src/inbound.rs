@@ -32,10 +32,11 @@ use tollgate_rules::{
     OnError, Policy,
     formats::{
         json_event::{self, MessageError},
-        json_response, prepare, tokens, unknown_fields,
+        json_response, unknown_fields,
     },
-    model::{Format, Input},
+    model::{Format, Input, KafkaEndpoint},
 };
+use tollgate_schema::{redact, token::NO_KEY};
 use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
 /// Maximum number of undecodable records listed in an error response.
@@ -187,6 +188,8 @@ impl Inbound<'_> {
             count: head.record_count,
             home,
             dead_letters: writes_dead_letters.then_some(self.procedure.dead_letters),
+            // Redaction can alter an ID and so prevent a replay. A server without a key has no card data.
+            redacts_records: self.broker.context.router.token_key().is_some(),
             topic_name: &self.topic.name,
         }
     }
@@ -206,7 +209,7 @@ impl Inbound<'_> {
     ) -> Result<BTreeSet<u32>, ProduceError> {
         let mut rejected: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
-        let is_secret = reader.translating_policy.is_some_and(|policy| policy.event.has_unstored_fields());
+        let is_secret = reader.has_secrets;
         let mut set = Vec::new();
         let mut headers = Vec::new();
         let first = records_before % limits::KAFKA_RECORDS_PER_YIELD + 1;
@@ -236,13 +239,12 @@ impl Inbound<'_> {
             let (key, value) = if is_secret { (None, None) } else { (record.key, record.value) };
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
-            let read = match reader.translating_policy {
-                None => reader.prepared(record.key, record.value, &mut set),
-                Some(policy) => match reader.events(policy, record.key, record.value) {
+            let read = if is_secret || reader.message_endpoint.is_some() {
+                match reader.events(record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
                             let call = IngestCall::Parameters(&set);
-                            let json = json_response::event_json(&policy.event, &set);
+                            let json = json_response::event_json(reader.procedure.routed_parameters(), &set);
                             batches.push(&IngestRecord {
                                 partition,
                                 offset_delta,
@@ -257,7 +259,9 @@ impl Inbound<'_> {
                         continue;
                     }
                     Err(error) => Err(error),
-                },
+                }
+            } else {
+                reader.prepared(record.key, record.value, &mut set)
             };
 
             let read = match read {
@@ -311,8 +315,10 @@ struct RecordReader<'a> {
     /// The version of the policy whose fields `decoder` selects, if its records are Avro or Protobuf.
     decoder_policy: Option<&'a Policy>,
     policy: Option<&'a Policy>,
-    /// The policy, if records need translation because they are bank messages or have unstored fields.
-    translating_policy: Option<&'a Policy>,
+    /// The policy and its endpoint, if records are bank messages.
+    message_endpoint: Option<(&'a Policy, &'a KafkaEndpoint)>,
+    /// Whether records contain numbers to tokenize, or other fields that must not be stored.
+    has_secrets: bool,
     /// The result of checking the field names of each Avro or Protobuf record type in the batch.
     checked_types: parking_lot::Mutex<BTreeMap<Vec<u8>, Result<(), MessageError>>>,
 }
@@ -331,14 +337,12 @@ impl<'a> RecordReader<'a> {
         // A procedure that a deployment has just replaced has no policy, so fall back to the topic's policy.
         // The batch is rejected later in that case.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
-        if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
-            return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
+        let has_tokens = !procedure.token_parameters.is_empty();
+        if has_tokens && router.token_key().is_none() {
+            return Err(ProduceError::new(ErrorCode::PolicyViolation, NO_KEY));
         }
 
-        let translating_policy = policy.filter(|policy| {
-            policy.event.has_unstored_fields()
-                || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
-        });
+        let endpoint = policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)));
         let key_parameter = policy.map(Policy::home).or_else(|| {
             let declaration =
                 registry.catalog().procedures.iter().find(|declared| declared.name == procedure.name)?;
@@ -357,7 +361,8 @@ impl<'a> RecordReader<'a> {
                 policy.trigger.kafka.iter().any(|endpoint| endpoint.schema_format.is_some())
             }),
             policy,
-            translating_policy,
+            message_endpoint: endpoint.filter(|(_, endpoint)| !matches!(endpoint.format, Format::Json)),
+            has_secrets: has_tokens || policy.is_some_and(|policy| policy.event.has_unstored_fields()),
             checked_types: Default::default(),
         })
     }
@@ -445,31 +450,26 @@ impl<'a> RecordReader<'a> {
         set: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
         self.decode(key, value, set)?;
-        if let Some(policy) = self.policy.filter(|policy| policy.event.needs_preparation()) {
-            *set = prepare::parameters(&policy.event, &policy.trigger, self.router.token_key(), set)
-                .map_err(|error| field_error(policy, error))?;
+        let prepared = self.router.prepare(self.procedure, self.policy, set);
+        if let Some(prepared) = prepared.map_err(|error| field_error(self.policy, error))? {
+            *set = prepared;
         }
         Ok(())
     }
 
     /// Returns the prepared events in a record.
-    fn events(
-        &self,
-        policy: &Policy,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-    ) -> Result<Vec<Event>, DecodeError> {
+    fn events(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Vec<Event>, DecodeError> {
         let token_key = self.router.token_key();
-        let sets = match &policy.trigger.kafka {
-            Some(endpoint) if !matches!(endpoint.format, Format::Json) => {
+        let sets = match self.message_endpoint {
+            Some((policy, endpoint)) => {
                 let message =
                     endpoint.format.read(value.unwrap_or_default(), &endpoint.inputs, policy.event.fields());
                 message
                     .map_err(decode_error)?
                     .prepared_events(policy, token_key, clock::wall_us())
-                    .map_err(|error| field_error(policy, error))?
+                    .map_err(|error| field_error(Some(policy), error))?
             }
-            _ => {
+            None => {
                 let mut set = Vec::new();
                 self.prepared(key, value, &mut set)?;
                 vec![set]
@@ -501,16 +501,14 @@ impl<'a> RecordReader<'a> {
 
     /// Returns the dead letter reason for an undecodable record.
     fn reason(&self, error: &DecodeError) -> String {
-        match self.translating_policy {
-            Some(policy) => tokens::masked(&policy.event, error.to_string()),
-            None => error.to_string(),
-        }
+        // The error can quote a phone or account number, which has no check digit to recognize it by.
+        if self.has_secrets { redact::long_numbers(&error.to_string()) } else { error.to_string() }
     }
 }
 
-fn field_error(policy: &Policy, error: ParameterError) -> DecodeError {
-    match (error, &policy.trigger.kafka) {
-        (ParameterError::Value { name, reason, .. }, Some(endpoint)) => {
+fn field_error(policy: Option<&Policy>, error: ParameterError) -> DecodeError {
+    match (error, policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))) {
+        (ParameterError::Value { name, reason, .. }, Some((policy, endpoint))) => {
             DecodeError::Member { member: policy.event.path_of(&endpoint.inputs, &name), reason }
         }
         (error, _) => DecodeError::Malformed { reason: error.to_string() },

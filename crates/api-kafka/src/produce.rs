@@ -40,6 +40,7 @@ use tollgate_protocol::kafka::{
     },
     records::{Batch, Batches, Records, RecordsError, RecordsErrorKind},
 };
+use tollgate_schema::redact;
 use tollgate_sys::{clock, memory_pool::Reservation, offload};
 
 /// The valid values of `acks`: none, leader and all replicas. The last two are equivalent in Tollgate.
@@ -474,7 +475,7 @@ fn append_result(
 fn error_response(index: i32, rejection: ProduceError) -> PartitionProduceResponse {
     let record_errors = rejection.records.into_iter().map(|(position, reason)| BatchIndexAndErrorMessage {
         batch_index: position,
-        batch_index_error_message: Some(reason),
+        batch_index_error_message: Some(redact::text(&reason).into_owned()),
     });
 
     PartitionProduceResponse {
@@ -482,7 +483,7 @@ fn error_response(index: i32, rejection: ProduceError) -> PartitionProduceRespon
         error: rejection.error,
         base_offset: -1,
         record_errors: record_errors.collect(),
-        error_message: rejection.message,
+        error_message: rejection.message.map(|message| redact::text(&message).into_owned()),
         ..PartitionProduceResponse::default()
     }
 }

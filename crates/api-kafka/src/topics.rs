@@ -334,9 +334,11 @@ impl Topics {
                 }
                 Content::Procedure(topic) => {
                     let procedure = &registry.get(topic.procedure).procedure;
-                    let events = registry.get(topic.procedure).policy.as_ref().map(|policy| {
-                        (&policy.trigger.kafka, &policy.event.parameters, &policy.event.tokens)
-                    });
+                    let events = registry
+                        .get(topic.procedure)
+                        .policy
+                        .as_ref()
+                        .map(|policy| (&policy.trigger.kafka, &policy.event.parameters));
                     format!("{} {:?} {events:?}", topic.procedure, procedure.parameters)
                 }
                 Content::MissingProcedure(reason) | Content::MissingFormat(reason) => reason.clone(),

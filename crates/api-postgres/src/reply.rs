@@ -159,7 +159,7 @@ impl Replies {
         self.message(kind, |out| {
             for (field, value) in fields.chain(position.as_deref().map(|digits| (b'P', digits))) {
                 out.push(field);
-                text(out, value);
+                text(out, &tollgate_schema::redact::text(value));
             }
             out.push(0);
         });

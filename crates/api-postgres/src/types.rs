@@ -97,6 +97,7 @@ pub(crate) fn of_column(declared: impl Into<DeclaredType>) -> (u32, i64) {
         (Some(Refinement::Numeric { precision, scale }), _) => {
             (i64::from(precision) << 16 | i64::from(scale)) + 4
         }
+        (Some(Refinement::Token), Type::Varchar { max, .. }) => i64::from(max) + 4,
         (Some(other), _) => other.time_precision().map_or(-1, i64::from),
         (None, tollgate_schema::types::TEXT) => -1,
         (None, Type::Varchar { max, .. }) => i64::from(max) + 4,

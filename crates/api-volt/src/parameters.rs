@@ -4,6 +4,7 @@
 //! parameters. A directed procedure does not declare that key, so it is removed. For a partitioned procedure,
 //! the key is replaced if it hashes to a different partition once converted to the declared type.
 
+use std::borrow::Cow;
 use tollgate_engine::call::Target;
 use tollgate_node::calls::router::{AdmissionError, CallRouter};
 use tollgate_procedures::{
@@ -38,8 +39,8 @@ pub(crate) fn adapt(
     policy: Option<&Policy>,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), AdmissionError> {
-    if let Some(set) = router.prepare(policy, call.params)? {
-        return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
+    if procedure.takes_tokens() || procedure.prepared_parameters.is_some() {
+        return prepared(router, procedure, policy, call);
     }
 
     match (procedure.kind, call.destination) {
@@ -56,6 +57,30 @@ pub(crate) fn adapt(
         }
         _ => Ok((router.target_of(procedure, call.params, call.destination)?, Adapted::AsSent)),
     }
+}
+
+/// Adapts a call whose arguments the router converts.
+fn prepared(
+    router: &CallRouter,
+    procedure: &Procedure,
+    policy: Option<&Policy>,
+    call: &Invocation<'_>,
+) -> Result<(Target, Adapted), AdmissionError> {
+    let mut set = Cow::from(call.params);
+    if procedure.kind == Kind::Directed
+        && let Adapted::SkipKey { bytes, count } = without_key(procedure.parameters.len(), call.params)?
+    {
+        set = [&count.to_be_bytes()[..], &call.params[bytes as usize + 2..]].concat().into();
+    }
+
+    // The client chose each key for its partition, but the key's token belongs to another.
+    if call.all_partitions && policy.is_none() && procedure.kind == (Kind::Single { parameter: 0 }) {
+        let reason = "an all-partition call cannot pass tokens; use a DIRECTED procedure";
+        return Err(ParameterError::value(&procedure.parameters[0].name, 0, reason).into());
+    }
+
+    let set = router.prepare(procedure, policy, &set)?.unwrap_or_else(|| set.into_owned());
+    Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)))
 }
 
 /// Removes the partition key, if any, that precedes a directed procedure's declared parameters.

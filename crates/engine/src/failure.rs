@@ -6,7 +6,7 @@ use tollgate_procedures::{
     parameter::ParameterError,
     plpgsql::{Cause, Exception},
 };
-use tollgate_schema::catalog::Catalog;
+use tollgate_schema::{catalog::Catalog, redact};
 use tollgate_storage::WriteError;
 
 /// The category of a failure.
@@ -78,6 +78,12 @@ impl Failure {
 
     /// Converts the reason for a rollback into a failure. `catalog` resolves table names.
     pub fn from_abort(abort: Abort, catalog: &Catalog) -> Failure {
+        let mut failure = Failure::describe(abort, catalog);
+        redact::in_place(&mut failure.text);
+        failure
+    }
+
+    fn describe(abort: Abort, catalog: &Catalog) -> Failure {
         match abort {
             Abort::User(text) => Failure::new(FailureKind::Aborted, text),
             Abort::Coded { message, .. } => Failure::new(FailureKind::Aborted, message),

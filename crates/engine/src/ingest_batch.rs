@@ -11,6 +11,7 @@
 //! | 4 | number of records in the whole Kafka batch |
 //! | 2 | home partition, which assigns the offsets |
 //! | 8 | dead-letter topic ID, or -1 |
+//! | 1 | 1 if card numbers are redacted in dead letters |
 //! | 2, n | length of the topic name, topic name |
 //! | rest | records |
 //!
@@ -43,6 +44,8 @@ pub struct IngestHeader<'a> {
     /// The partition that assigns the batch's offsets.
     pub home: PartitionId,
     pub dead_letters: Option<i64>,
+    /// Whether to redact card numbers in the keys, values and headers of dead letters.
+    pub redacts_records: bool,
     pub topic_name: &'a str,
 }
 
@@ -88,6 +91,7 @@ impl IngestWriter {
         bytes.extend_from_slice(&header.count.to_le_bytes());
         bytes.extend_from_slice(&header.home.to_le_bytes());
         bytes.extend_from_slice(&header.dead_letters.unwrap_or(-1).to_le_bytes());
+        bytes.push(header.redacts_records.into());
         bytes.extend_from_slice(&(header.topic_name.len() as u16).to_le_bytes());
         bytes.extend_from_slice(header.topic_name.as_bytes());
 
@@ -142,6 +146,7 @@ impl<'a> IngestReader<'a> {
             count: i32::from_le_bytes(reader.read_array()),
             home: PartitionId::from_le_bytes(reader.read_array()),
             dead_letters: Some(i64::from_le_bytes(reader.read_array())).filter(|&topic| topic >= 0),
+            redacts_records: reader.read_array::<1>() == [1],
             topic_name: "",
         };
 
@@ -223,6 +228,7 @@ mod tests {
             count: 9,
             home: 258,
             dead_letters: None,
+            redacts_records: true,
             topic_name: "RECHARGE",
         };
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::Range};
 use tollgate_schema::{catalog::TableId, mask::PersonalReads, plpgsql::ParameterMode};
 use tollgate_sql::{
-    Column, Function, SqlType,
+    Column, Function, SqlType, TokenRole,
     embedded::{Expression, Prepared},
     postgres::Modifier,
 };
@@ -35,6 +35,8 @@ pub struct SqlParameter {
     pub mode: ParameterMode,
     pub sql_type: SqlType,
     pub has_default: bool,
+    /// For a routine, `Declared` means that only an argument that is declared `TOKEN` is acceptable.
+    pub token_role: TokenRole,
 }
 
 /// A compiled procedure, which can be run any number of times.
@@ -177,11 +179,18 @@ pub(crate) struct Value {
     /// The casts that lead to `sql_type`.
     pub(crate) casts: Vec<Function>,
     pub(crate) sql_type: SqlType,
+    pub(crate) is_token: bool,
 }
 
 impl Value {
     pub(crate) fn new(expression: Expression, sql_type: SqlType) -> Value {
-        Value { source: Source::Simple(expression), guards: Vec::new(), casts: Vec::new(), sql_type }
+        Value {
+            source: Source::Simple(expression),
+            guards: Vec::new(),
+            casts: Vec::new(),
+            sql_type,
+            is_token: false,
+        }
     }
 }
 

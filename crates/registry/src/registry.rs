@@ -22,6 +22,7 @@ use std::{
 };
 use tollgate_procedures::{
     builtin, defaults, loaders,
+    parameter::ParameterError,
     procedure::Procedure,
     sql::SqlError,
     system_call::SystemCall,
@@ -33,6 +34,10 @@ use tollgate_rules::{
     compile::{pack_schema, routing::event_tables},
     deploy::conflicts::Conflict,
     event_reader::{EventReader, EventReaders},
+    formats::{
+        prepare,
+        tokens::{self, TokenError, TokenKey},
+    },
     masking::{self, MaskContext},
     model_store::ModelSet,
     runtime::callee::SharedTokenKey,
@@ -44,8 +49,9 @@ use tollgate_schema::{
     expression::{RowCostError, check_row_cost},
     mask::PersonalReads,
     suggest::did_you_mean,
+    token::Tokenizer,
 };
-use tollgate_storage::{Store, TokenColumns};
+use tollgate_storage::Store;
 
 /// An index into [`Registry::procedures`]. IDs are assigned deterministically but are never persisted.
 pub type ProcedureId = u16;
@@ -91,9 +97,6 @@ pub struct RegisteredProcedure {
     pub policy: Option<Arc<Policy>>,
     /// The policy that its compiled code evaluates.
     pub evaluated_policy: Option<Arc<Policy>>,
-    /// The tokenized columns, to which this procedure must not write plaintext. `None` for a pack's
-    /// procedures, which enforce that restriction themselves.
-    pub token_columns: Option<Arc<TokenColumns>>,
     /// The audit log's description of the personal data that a call reads, if it reads any.
     pub personal_reads: Option<Box<str>>,
     origin: Origin,
@@ -201,6 +204,14 @@ impl RegisteredProcedure {
         }
     }
 
+    /// Returns whether the argument that a caller sends at `position` is converted to a token.
+    pub fn takes_token(&self, position: usize) -> bool {
+        match &self.policy {
+            Some(policy) => position < policy.event.fields().len() && policy.event.is_secret_field(position),
+            None => self.procedure.token_parameters.contains(&position),
+        }
+    }
+
     /// Returns whether a schema change has dropped or replaced this procedure.
     pub fn is_retired(&self) -> bool {
         self.origin == Origin::Retired
@@ -209,6 +220,31 @@ impl RegisteredProcedure {
     /// Returns whether this is a system procedure or a default procedure, as opposed to user code.
     pub fn is_builtin(&self) -> bool {
         matches!(self.origin, Origin::Schema(0) | Origin::Table)
+    }
+}
+
+/// Converts the arguments that a caller sent to those that a procedure receives: computes a policy's inputs,
+/// and replaces numbers with tokens. Returns `None` if they are the same. Only a bulk load needs `catalog`.
+///
+/// # Errors
+///
+/// Fails if an argument is invalid, or is a number and there is no key.
+#[inline]
+pub fn prepare(
+    procedure: &Procedure,
+    policy: Option<&Policy>,
+    key: Option<&TokenKey>,
+    catalog: impl FnOnce() -> Arc<Catalog>,
+    set: &[u8],
+) -> Result<Option<Vec<u8>>, ParameterError> {
+    match policy {
+        Some(policy) if policy.event.has_computed_inputs() => {
+            prepare::parameters(&policy.event, &policy.trigger, key, set).map(Some)
+        }
+        _ if procedure.takes_tokens() => {
+            procedure.tokenize(catalog, key.map(|key| key as &dyn Tokenizer), set).map(Some)
+        }
+        _ => Ok(None),
     }
 }
 
@@ -241,7 +277,6 @@ pub struct Registry {
     models: ModelSet,
     event_readers: EventReaders,
     factories: Vec<ProcedureFactory>,
-    token_columns: Option<Arc<TokenColumns>>,
     token_key: SharedTokenKey,
     /// Planning errors of SQL procedures, by procedure name. Callers receive these errors.
     sql_errors: FxHashMap<String, String>,
@@ -300,7 +335,6 @@ impl Registry {
             models: ModelSet::default(),
             event_readers: EventReaders::new(),
             factories: Vec::new(),
-            token_columns: None,
             token_key: SharedTokenKey::default(),
             sql_errors: FxHashMap::default(),
             tasks: Arc::default(),
@@ -407,8 +441,8 @@ impl Registry {
         Ok(self)
     }
 
-    /// Compiles a pack, and adds the tables for its decisions to the catalog.
-    fn compile_declared(&mut self, pack: &PackDef) -> Result<PackProcedures, PackError> {
+    /// Compiles a pack, and adds its token columns and the tables for its decisions to the catalog.
+    fn compile_declared(&mut self, pack: &PackDef) -> Result<PackProcedures, RegistryError> {
         let invalid = |found| PackError::Invalid { pack: pack.name.clone(), found };
         let compiled = tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?;
         let tables = event_tables(compiled.policies.iter().map(Arc::as_ref));
@@ -416,8 +450,15 @@ impl Registry {
             return Ok(compiled);
         }
 
+        let unmarked = tokens::unmarked_columns(&compiled.policies, &self.catalog);
+        if !unmarked.is_empty() {
+            let marked = self.catalog.with_token_columns(&unmarked);
+            self.catalog =
+                Arc::new(marked.map_err(|error| RegistryError::Ddl { schema: pack.name.clone(), error })?);
+        }
+
         decision_tables::reconcile(Arc::make_mut(&mut self.catalog), &tables);
-        tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)
+        Ok(tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?)
     }
 
     /// Registers the reader that displays and explains the events of a compiled procedure.
@@ -498,7 +539,6 @@ impl Registry {
         let reads = self.personal_reads(&procedure, origin, policy.as_deref());
         let personal_reads = (!reads.is_empty()).then(|| format!("{reads} in {}", procedure.name).into());
         let tables = tables.into();
-        let token_columns = if origin == Origin::Pack { None } else { self.token_columns.clone() };
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
 
         self.procedures.push(RegisteredProcedure {
@@ -508,7 +548,6 @@ impl Registry {
             reads_tables,
             policy,
             evaluated_policy,
-            token_columns,
             personal_reads,
             origin,
             serial,
@@ -622,19 +661,18 @@ impl Registry {
 
         for registered in &self.procedures {
             let existing = &registered.procedure;
-            let is_compatible = |(updated, _, policy): &Derived| {
+            let is_compatible = |(updated, ..): &Derived| {
                 // Existing callers omit new parameters, so those must be optional.
                 let added = [
                     updated.parameters.strip_prefix(&existing.parameters[..]),
                     updated.routed_parameters().strip_prefix(existing.routed_parameters()),
                 ];
 
-                // The token columns must match. Otherwise, an event that was parsed before a column became
-                // tokenized would be stored in plaintext as a dead letter.
-                let tokens =
-                    |policy: &Option<Arc<Policy>>| policy.as_ref().map(|policy| policy.event.tokens.clone());
+                // Otherwise, a record that arrived before a parameter became a token could be stored in
+                // plaintext as a dead letter.
+                let has_same_tokens = updated.token_parameters == existing.token_parameters;
                 updated.kind == existing.kind
-                    && tokens(policy) == tokens(&registered.policy)
+                    && has_same_tokens
                     && added
                         .iter()
                         .all(|added| added.is_some_and(|added| added.iter().all(|new| new.omittable)))
@@ -694,7 +732,6 @@ impl Registry {
 
         self.policies = catalog.policies();
         self.models = catalog.models().clone();
-        self.token_columns = tollgate_rules::formats::tokens::columns(&self.policies, catalog);
 
         let mut system_procedures = tollgate_rules::policy_procedures(&self.policies);
         for factory in &self.factories {
@@ -716,6 +753,26 @@ impl Registry {
     /// before the registry is bound to a stored catalog.
     pub fn decision_policies(&self) -> Policies {
         self.named().filter_map(|registered| registered.decision_policy().cloned()).collect()
+    }
+
+    /// Checks that a server can run the procedures and fill the tables.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a column or parameter is a `TOKEN` and the server has no key.
+    pub fn check_token_key(&self, has_key: bool) -> Result<(), TokenError> {
+        let columns = self.catalog.token_columns().map(|(table, position)| {
+            let table = self.catalog.table(table);
+            format!("column {}.{} is a TOKEN", table.name, table.columns[position].name)
+        });
+        let procedures = self.named().filter(|registered| !registered.procedure.token_parameters.is_empty());
+        let procedures =
+            procedures.map(|registered| format!("procedure {} takes a TOKEN", registered.procedure.name));
+
+        match columns.chain(procedures).next() {
+            Some(usage) if !has_key => Err(TokenError::MissingKey(usage)),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the definitions that determine which values are masked as personal.

@@ -34,6 +34,7 @@ use tollgate_schema::{
     expression::check_row_cost,
     record::decode_row,
     task::{TaskDef, TaskScope},
+    token::is_token,
     value::Value,
 };
 use tollgate_storage::{NextCatalog, Preparation, ReadSnapshot, ReplacedTables, RowCounts, Store, dynamic};
@@ -238,7 +239,8 @@ impl SchemaChange {
             staging::remove_temporary_indexes(table);
         }
 
-        let after = derived::with_derived_tables(&before, Arc::new(after).into());
+        let after = derived::with_token_columns(&before, Arc::new(after).into())?;
+        let after = derived::with_derived_tables(&before, after);
         SchemaChange::validated(registry, before, after, declared, now_us)
     }
 
@@ -419,6 +421,22 @@ fn check_tasks_and_roles(
             _ => continue,
         };
         return Err(format!("task {name}: {reason}"));
+    }
+
+    // The arguments of a task are stored in the catalog, even while it is disabled.
+    for task in after.tasks.iter().filter(|task| !before.tasks.contains(task)) {
+        let next = next.get_or_insert_with(|| registry.bind(after.clone()));
+        let Some(registered) = next.find(&task.procedure).map(|id| next.get(id)) else { continue };
+        let is_number = |(position, argument): (usize, &Value)| {
+            registered.takes_token(position) && !argument.is_null() && !is_token(&argument.to_string())
+        };
+
+        if task.parameters.iter().enumerate().any(is_number) {
+            return Err(format!(
+                "task {}: an argument for a TOKEN must be a token; get one from /api/v1/tokens",
+                task.name
+            ));
+        }
     }
 
     Ok(())

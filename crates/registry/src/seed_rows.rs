@@ -118,6 +118,9 @@ impl Writer<'_, '_> {
         }
         writer.finish();
 
+        // A schema file must not contain numbers, and no key is available to convert them.
+        procedure.check_tokens(&parameters)?;
+
         let tables = registered.map_or(&[][..], |registered| &registered.tables);
         let now_us = self.now_us;
         let seed = self.now_us as u64;

@@ -26,7 +26,7 @@ use tollgate_procedures::{
     transaction::{MultiTx, Tx},
 };
 use tollgate_rules::{
-    formats::{prepare, tokens::TokenKey},
+    formats::tokens::TokenKey,
     runtime::{
         lists::{self, ListChange, ListEntry},
         shared_lists,
@@ -110,11 +110,16 @@ impl Database {
     #[track_caller]
     pub fn call(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
         let mut parameters = encode(parameters);
-        let policy = self.registry.get(self.find(procedure)).policy.as_ref();
-        if let Some(policy) = policy.filter(|policy| policy.event.has_computed_inputs()) {
-            let key = TokenKey::for_test_cases();
-            parameters = prepare::parameters(&policy.event, &policy.trigger, Some(&key), &parameters)?;
-        }
+        let key = TokenKey::for_test_cases();
+        let registered = self.registry.get(self.find(procedure));
+        let prepared = crate::registry::prepare(
+            &registered.procedure,
+            registered.policy.as_deref(),
+            Some(&key),
+            || self.registry.catalog().clone(),
+            &parameters,
+        );
+        parameters = prepared?.unwrap_or(parameters);
 
         self.route(procedure, parameters)
     }
@@ -379,6 +384,8 @@ impl Database {
 
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
+        procedure.check_tokens(parameters)?;
+
         let now_us = self.last_us;
         let seed = self.last_us as u64;
         let held = self.last_held;
@@ -390,7 +397,6 @@ impl Database {
 
         for store in stores.iter_mut() {
             store.guard(scope);
-            store.guard_tokens(registered.token_columns.as_ref());
         }
 
         let mut tables = Vec::new();

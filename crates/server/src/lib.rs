@@ -75,7 +75,7 @@ use tollgate_node::{
     settings,
 };
 use tollgate_registry::{Registry, SharedRegistry};
-use tollgate_rules::{formats::tokens, tiering};
+use tollgate_rules::tiering;
 use tollgate_services::{
     schema_registry::Schemas,
     status::{
@@ -127,7 +127,7 @@ impl Node {
         config.check_cluster()?;
         check_features(&config)?;
         let token_key = WrappingKey::load(&config)?;
-        tokens::check(&registry.decision_policies(), token_key.is_some())?;
+        registry.check_token_key(token_key.is_some())?;
         configure_process(&config);
 
         let directory = DataDirectory::open(&config)?;

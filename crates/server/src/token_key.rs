@@ -6,7 +6,7 @@ use anyhow::Result;
 use tollgate_cluster::consensus::Consensus;
 use tollgate_node::{calls::system::SystemCalls, security::token_key};
 use tollgate_procedures::builtin::data_key::{self, DataKeyInit};
-use tollgate_rules::formats::tokens::{self, TokenError};
+use tollgate_rules::formats::tokens::TokenError;
 use tollgate_storage::Store;
 
 /// Decrypts the data key in partition 0 after recovery, if there is one.
@@ -54,9 +54,7 @@ pub(super) async fn activate(core: &Core) -> Result<()> {
     }
 
     // The database may contain deployed packs that are not in this node's configuration.
-    let Err(needed @ TokenError::MissingKey(_)) =
-        tokens::check(&core.router.registry().decision_policies(), false)
-    else {
+    let Err(needed @ TokenError::MissingKey(_)) = core.router.registry().check_token_key(false) else {
         if let Some((cluster, problem)) = core.cluster.as_ref().zip(problem) {
             cluster.warn("token key", Some(&problem.to_string()));
         }

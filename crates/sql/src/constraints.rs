@@ -14,6 +14,7 @@ use tollgate_schema::{
     record::value_at,
     refinement::DeclaredType,
     row::{RowRef, Slot},
+    token::{TOKEN, is_stored_token},
     value::Value,
 };
 use tollgate_storage::{CatalogChangeError, CheckFailure, RowValidator, WriteError};
@@ -86,7 +87,14 @@ impl RowValidator for Validator {
     fn validate(&self, row: RowRef<'_>) -> std::result::Result<(), WriteError> {
         let table = self.table;
         for &(column, slot, declared) in &self.columns {
-            if !is_valid(&value_at(row, slot, declared.storage), declared) {
+            let is_valid = match slot {
+                // Decisions write tokens, so avoid copying them.
+                Slot::Tail { ordinal } if declared == TOKEN => {
+                    row.tail_value(ordinal as usize).is_none_or(is_stored_token)
+                }
+                _ => is_valid(&value_at(row, slot, declared.storage), declared),
+            };
+            if !is_valid {
                 return Err(WriteError::InvalidValue { table, column });
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::{
     ChangeSize, Column, Datum, Environment, PartitionScope, Partitions, PlanBudget, Random, SqlType,
-    Statement, Usage,
+    Statement, TokenRole, Usage,
     budget::{Budget, check_array},
     error::Result,
     execute::{Context, Flow, Frame, scan::partition_of},
@@ -24,6 +24,7 @@ pub struct Variable {
     /// Empty if the statement refers to the variable as `$n`.
     pub name: String,
     pub sql_type: SqlType,
+    pub token_role: TokenRole,
     /// The index in [`Variables`].
     pub slot: usize,
 }
@@ -56,6 +57,11 @@ impl Expression {
 
         let is_append = matches!(&*function.name, "||" | "array_append") && is_array(0) && !is_array(1);
         is_append.then_some((*slot, element))
+    }
+
+    /// Returns the value of a constant.
+    pub fn as_literal(&self) -> Option<&Datum> {
+        if let Expr::Literal(datum) = &self.0 { Some(datum) } else { None }
     }
 
     /// Extracts an expression from a plan. Returns `None` if it depends on more than the variables.
@@ -100,13 +106,22 @@ impl Prepared {
     /// Fails if the statement is invalid, or if a name matches both a variable and a column.
     pub fn new(
         text: &str,
-        variables: Vec<Variable>,
+        mut variables: Vec<Variable>,
         targets: &[SqlType],
         catalog: &Catalog,
         budget: &PlanBudget,
     ) -> Result<Prepared> {
-        let statement = plan_embedded(text, &variables, targets, catalog, budget)?;
+        let (statement, parameters) = plan_embedded(text, &variables, targets, catalog, budget)?;
+        for (variable, parameter) in variables.iter_mut().zip(parameters) {
+            variable.token_role = parameter.token_role;
+        }
+
         Ok(Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables })
+    }
+
+    /// Returns the slots of the variables that are tokens, including those that the statement makes tokens.
+    pub fn token_variables(&self) -> impl Iterator<Item = usize> {
+        self.variables.iter().filter(|variable| variable.token_role.is_token()).map(|variable| variable.slot)
     }
 
     /// Returns the result columns. A write without RETURNING has none.
@@ -391,8 +406,13 @@ mod tests {
         let catalog = tollgate_schema::ddl::parse(schema).unwrap();
 
         for (key, slot) in [("$1", Some(0)), ("$1::varchar(3)", None)] {
-            let variable =
-                Variable { qualifier: None, name: String::new(), sql_type: SqlType::Text, slot: 0 };
+            let variable = Variable {
+                qualifier: None,
+                name: String::new(),
+                sql_type: SqlType::Text,
+                token_role: TokenRole::Plain,
+                slot: 0,
+            };
             let text = format!("INSERT INTO t VALUES ({key})");
             let prepared =
                 Prepared::new(&text, vec![variable], &[], &catalog, &PlanBudget::default()).unwrap();

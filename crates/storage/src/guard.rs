@@ -3,18 +3,13 @@
 //! - A row's partition key must belong to the current partition. Calls are routed by key, so a misplaced row
 //!   would never be found.
 //! - Only multi-partition procedures may write replicated tables, which keeps all copies identical.
-//! - Tokenized columns accept only tokens.
 //!
 //! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
 //! already checked. The last integer key is cached, so most checks cost a few instructions.
 
 use crate::{Store, WriteError, meter, shape::Partitioning};
 use std::sync::Arc;
-use tollgate_schema::{
-    catalog::{TableDef, TableId},
-    ring::Ring,
-    row::{RowRef, Slot},
-};
+use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef};
 
 /// The partitions in which the guarded procedure runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,33 +20,8 @@ pub enum Scope {
     All,
 }
 
-/// The string columns that accept only tokens. They are identified by name because a transaction may change
-/// the catalog.
-#[derive(Debug)]
-pub struct TokenColumns {
-    /// `(table, column)` pairs, in uppercase.
-    pub names: Vec<(String, String)>,
-    pub is_token: fn(&[u8]) -> bool,
-}
-
-impl TokenColumns {
-    /// Returns the position of the first tokenized column whose value is not a token.
-    fn find_plaintext(&self, table: &TableDef, row: RowRef<'_>) -> Option<usize> {
-        let table_columns = self.names.iter().filter(|(name, _)| *name == table.name);
-        table_columns.filter_map(|(_, column)| table.column(column)).find(|column| {
-            match table.layout.slots[*column] {
-                Slot::Tail { ordinal } => {
-                    row.tail_value(ordinal as usize).is_some_and(|text| !(self.is_token)(text))
-                }
-                Slot::Fixed { .. } => false,
-            }
-        })
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Guard {
-    tokens: Option<Arc<TokenColumns>>,
     local: Option<LocalPartition>,
     scope: Option<Scope>,
     only_deletes: bool,
@@ -102,12 +72,6 @@ impl Store {
         self.guard.scope = Some(scope);
     }
 
-    /// Rejects values other than tokens in `columns`, until [`Store::unguard`] is called.
-    #[inline]
-    pub fn guard_tokens(&mut self, columns: Option<&Arc<TokenColumns>>) {
-        self.guard.tokens = columns.cloned();
-    }
-
     /// If `is_on`, inserts and updates fail with [`WriteError::NoSpace`] until [`Store::unguard`].
     #[inline]
     pub fn allow_only_deletes(&mut self, is_on: bool) {
@@ -139,7 +103,6 @@ impl Store {
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
         self.guard.scope = None;
-        self.guard.tokens = None;
         self.guard.only_deletes = false;
         self.guard.is_validated = false;
         self.guard.first_error.take()
@@ -156,11 +119,6 @@ impl Store {
 
         if !self.guard.is_validated {
             self.validate(table, row)?;
-        }
-        if let Some(tokens) = &self.guard.tokens
-            && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
-        {
-            return self.reject(WriteError::NoToken { table, column: column as u16 });
         }
 
         let Some(scope) = self.guard.scope else { return Ok(()) };

@@ -77,7 +77,7 @@ pub use copies::{BackfillStep, DeliveryError, backfill_copy, deliver_copies, pos
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
 pub use expiry::{Expired, expire};
-pub use guard::{Scope, TokenColumns};
+pub use guard::Scope;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
 pub use prefetch::{Extent, KeyTag, RowPrefetch};
@@ -150,8 +150,6 @@ pub enum WriteError {
     /// A single-partition procedure wrote to a replicated table.
     #[error("table {table} is replicated: only multi-partition procedures can write to it")]
     Replicated { table: TableId },
-    #[error("column {column} of table {table} accepts only tokens")]
-    NoToken { table: TableId, column: u16 },
     /// The transaction [may only delete](Store::allow_only_deletes).
     #[error("the node is low on memory or disk space and accepts only deletes")]
     NoSpace,
@@ -232,15 +230,6 @@ impl WriteError {
             WriteError::Replicated { table } => {
                 let name = &catalog.table(table).name;
                 format!("{name} is replicated: only multi-partition procedures can write to it")
-            }
-            WriteError::NoToken { table, column } => {
-                let table = catalog.table(table);
-                let column = &table.columns[usize::from(column)].name;
-                let table = &table.name;
-                format!(
-                    "{table}.{column} is tokenized and accepts only tokens: create them with POST \
-                     /api/v1/tokens"
-                )
             }
             WriteError::NotNull { table, column } => {
                 let table = catalog.table(table);

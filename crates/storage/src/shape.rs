@@ -27,6 +27,8 @@ pub(crate) struct Shape {
     pub(crate) has_ttl: bool,
     /// Set if new rows must be validated.
     pub(crate) validator: Option<LazyValidator>,
+    /// The tail ordinals of the columns in which card numbers are redacted.
+    pub(crate) free_text: Vec<usize>,
     /// Whether this is an event table with stored decisions.
     pub(crate) has_decisions: bool,
     /// The entity copies of this table.
@@ -116,11 +118,20 @@ impl Shape {
             has_added_columns,
             has_ttl: table.ttl.is_some(),
             validator: has_constraints(table).then(LazyValidator::new),
+            free_text: free_text(table),
             has_decisions: false,
             copies: Vec::new(),
             copy: None,
         }
     }
+}
+
+fn free_text(table: &TableDef) -> Vec<usize> {
+    let ordinal = |column: usize| match table.layout.slots[column] {
+        Slot::Tail { ordinal } => Some(ordinal as usize),
+        Slot::Fixed { .. } => None,
+    };
+    table.free_text_columns().filter_map(ordinal).collect()
 }
 
 pub(crate) fn key_column(table: &TableDef, column: usize) -> KeyColumn {

@@ -1,4 +1,5 @@
-//! Enforcement of CHECK constraints and of restricted column types, such as `DATE` and `JSON`.
+//! Enforcement of CHECK constraints and of restricted column types, such as `DATE` and `TOKEN`, and redaction
+//! of the free text in system tables.
 //!
 //! Every new row version is validated, whichever code writes it. Replay and rollback skip validation, because
 //! their rows were already accepted. Conditions are SQL, so the owner of the store supplies their compiler.
@@ -9,9 +10,13 @@ use crate::{
     conversion::Conversion,
     tier::{Direction, TableReader},
 };
-use std::sync::{Arc, OnceLock};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+};
 use tollgate_schema::{
     catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind},
+    redact,
     row::{RowBuf, RowRef},
 };
 
@@ -75,7 +80,34 @@ pub(crate) fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
         && (new.checks.iter().any(|check| !old.checks.contains(check)) || new.columns.iter().any(needs_scan))
 }
 
+/// Returns a copy of `row` in which the tail values with these ordinals are redacted, unless it is equal.
+#[inline(never)]
+fn redact_values(row: RowRef<'_>, ordinals: &[usize], tail_columns: usize) -> Option<RowBuf> {
+    let mut values = ordinals.iter().filter_map(|ordinal| row.tail_value(*ordinal));
+    values.find_map(|value| redact::card_numbers(value).next())?;
+
+    let mut copy = RowBuf { fixed: row.fixed.to_vec(), tail: Vec::new() };
+    for ordinal in 0..tail_columns {
+        let redacted =
+            |value| if ordinals.contains(&ordinal) { redact::bytes(value) } else { Cow::from(value) };
+        copy.push_tail(row.tail_value(ordinal).map(redacted).as_deref());
+    }
+
+    Some(copy)
+}
+
 impl Store {
+    /// Returns the row to store in place of `row`, if its free text contains a card number.
+    #[inline]
+    pub(crate) fn redacted(&self, table: TableId, row: RowRef<'_>) -> Option<RowBuf> {
+        let shape = &self.shapes[usize::from(table)];
+        if shape.free_text.is_empty() || !self.is_recording {
+            return None;
+        }
+
+        redact_values(row, &shape.free_text, shape.layout.tail_columns)
+    }
+
     /// Enables validation. A store that only holds copies of accepted rows does not need it.
     pub fn enforce_constraints(&mut self, compiler: ValidatorCompiler) {
         self.validator_compiler = Some(compiler);

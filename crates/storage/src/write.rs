@@ -9,7 +9,10 @@ use crate::{
     undo::Inverse,
     view::{View, ViewUpdateError},
 };
-use tollgate_schema::{catalog::TableId, row::RowRef};
+use tollgate_schema::{
+    catalog::TableId,
+    row::{RowBuf, RowRef},
+};
 
 /// The rows against which an insert checks the unique constraints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,8 @@ impl Store {
         check: KeyCheck,
     ) -> Result<(), WriteError> {
         self.assert_image(table, row);
+        let redacted = self.redacted(table, row);
+        let row = redacted.as_ref().map_or(row, RowBuf::as_ref);
         self.guard_row(table, row)?;
         if check == KeyCheck::Full {
             self.check_tiered_key(table, row, None)?;
@@ -65,6 +70,8 @@ impl Store {
     /// Replaces a row of a keyed table or a heap.
     pub fn update(&mut self, table: TableId, id: RowId, row: RowRef<'_>) -> Result<(), WriteError> {
         self.assert_image(table, row);
+        let redacted = self.redacted(table, row);
+        let row = redacted.as_ref().map_or(row, RowBuf::as_ref);
         self.guard_row(table, row)?;
         let old = self.row(table, id).to_buf();
         self.check_tiered_key(table, row, Some(old.as_ref()))?;
@@ -257,6 +264,8 @@ impl Store {
     /// Appends a row to a stream and returns its offset.
     pub fn append(&mut self, stream: TableId, row: RowRef<'_>, timestamp_us: i64) -> Result<u64, WriteError> {
         self.assert_image(stream, row);
+        let redacted = self.redacted(stream, row);
+        let row = redacted.as_ref().map_or(row, RowBuf::as_ref);
         self.guard_row(stream, row)?;
 
         let mark = self.undo.end();

@@ -129,6 +129,7 @@ pub(super) fn procedures() -> Vec<Procedure> {
 
 pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort> {
     for text in [&mut event.kind, &mut event.user_name, &mut event.origin, &mut event.subject] {
+        tollgate_schema::redact::in_place(text);
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     }
 

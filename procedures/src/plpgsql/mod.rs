@@ -88,6 +88,9 @@ pub(crate) fn compile(
     };
 
     let mut procedure = Procedure::new(name, parameters.collect(), kind, code);
+    let inputs = signature.inputs().enumerate();
+    procedure.token_parameters =
+        inputs.filter(|(_, input)| input.token_role.is_token()).map(|(position, _)| position).collect();
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
     procedure.personal_reads = Some(personal_reads);
@@ -109,11 +112,12 @@ pub(crate) fn compile(
 }
 
 fn routine(id: usize, callee: &dyn Callee) -> Routine {
-    let parameters = callee.parameters().iter().map(|parameter| SqlParameter {
+    let parameters = callee.parameters().iter().enumerate().map(|(position, parameter)| SqlParameter {
         name: parameter.name.to_ascii_lowercase(),
         mode: ParameterMode::In,
         sql_type: parameter.column_type.into(),
         has_default: parameter.nullable,
+        token_role: callee.token_role(position),
     });
 
     let columns = callee.columns().iter().map(|(name, column_type)| Column::new(name, (*column_type).into()));

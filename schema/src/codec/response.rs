@@ -116,12 +116,12 @@ impl<'a> Response<'a> {
             | if self.app_status_text.is_some() { present::APP_STATUS_TEXT } else { 0 };
         out.extend_from_slice(&[fields, self.status.code() as u8]);
         if let Some(text) = status_text {
-            value::put_bytes(out, text.as_bytes());
+            value::put_bytes(out, &crate::redact::bytes(text.as_bytes()));
         }
 
         out.push(self.app_status as u8);
         if let Some(text) = self.app_status_text {
-            value::put_bytes(out, text.as_bytes());
+            value::put_bytes(out, &crate::redact::bytes(text.as_bytes()));
         }
 
         out.extend_from_slice(&self.round_trip_ms.to_be_bytes());

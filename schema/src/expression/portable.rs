@@ -24,9 +24,10 @@ impl Expression {
             Expression::Column(column) => {
                 let DeclaredType { storage, refinement } = table.columns[*column].declared_type();
                 // Literals of the other types are parsed or compared differently.
-                let is_portable =
-                    matches!(refinement, None | Some(Refinement::Varchar | Refinement::Numeric { .. }))
-                        && !matches!(storage, Type::Float | Type::Varbinary { .. });
+                let is_portable = matches!(
+                    refinement,
+                    None | Some(Refinement::Varchar | Refinement::Token | Refinement::Numeric { .. })
+                ) && !matches!(storage, Type::Float | Type::Varbinary { .. });
                 is_portable.then_some(storage)
             }
             Expression::Literal(Value::BigInt(number)) => {

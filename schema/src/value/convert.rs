@@ -15,6 +15,9 @@ pub enum ConvertError {
          numeric(p, s)"
     )]
     Inexact { value: String },
+    /// The message omits the value, which may be a card number.
+    #[error("a TOKEN column accepts only tokens; pass the number as a TOKEN parameter")]
+    NoToken,
     #[error("cannot convert '{value}' to {wanted}")]
     Malformed { value: String, wanted: Type },
     #[error("cannot convert '{value}' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]

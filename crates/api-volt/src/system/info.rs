@@ -112,7 +112,11 @@ pub(super) fn procedures(registry: &Registry) -> Vec<ProcedureInfo> {
 fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
     let routing = match procedure.kind {
         // Clients cannot route by a key that the server computes.
-        Kind::Single { .. } if procedure.prepared_parameters.is_some() => Routing::Everywhere,
+        Kind::Single { parameter }
+            if procedure.prepared_parameters.is_some() || procedure.token_parameters.contains(&parameter) =>
+        {
+            Routing::Everywhere
+        }
         Kind::Single { parameter } => Routing::Partitioned { parameter },
         Kind::Directed => Routing::Directed,
         // Clients can send both kinds to any node.

@@ -12,7 +12,7 @@ use tollgate_procedures::{
     transaction::Tx,
 };
 use tollgate_rules::model::SystemTables;
-use tollgate_schema::types::Type;
+use tollgate_schema::{redact, types::Type};
 use tollgate_storage::{
     ReadSnapshot, key,
     tier::{Direction, RowStream},
@@ -32,7 +32,8 @@ fn fingerprints(text: &str) -> BTreeSet<i64> {
 /// Indexes an entry that was written at `at`, if it is a comment.
 pub fn add(tx: &mut Tx<'_>, kind: i8, at: i64, body: &str) -> Result<(), Abort> {
     if kind == CommentKind::Comment as i8 {
-        for word in fingerprints(body) {
+        // The store redacts the body, and a card number could be recovered from its fingerprint.
+        for word in fingerprints(&redact::text(body)) {
             tx.tollgate_comment_words().upsert(TollgateCommentWords { word, at })?;
         }
     }

@@ -278,12 +278,13 @@ impl Job {
         parameters: &[u8],
     ) -> Result<(u16, Option<String>, Decision), Rollback> {
         let Request { registered, batch, scope, .. } = *request;
+        registered.procedure.check_tokens(parameters).map_err(Abort::from)?;
+
         let time_us = self.next_timestamp_us(scope, request.now_us);
         let is_all = self.is_all(scope);
         let guard = |store: &mut Store, scope| {
             store.guard(scope);
             store.allow_window_wait(request.now_us);
-            store.guard_tokens(registered.token_columns.as_ref());
             store.allow_only_deletes(batch.allows_only_deletes(registered));
         };
 
@@ -352,8 +353,6 @@ impl Job {
             // Report `NoSpace` even if the procedure returned a different error, so that the client knows
             // that a retry can succeed.
             Some(WriteError::NoSpace) => {}
-            // Only this error keeps the plaintext out of the dead letter.
-            Some(WriteError::NoToken { .. }) if matches!(request.call.payload_kind, PayloadKind::Ingest) => {}
             // The write is legal, but needs more locks than the footprint predicted.
             Some(WriteError::Replicated { .. }) if request.call.target == Target::All && !is_all => {
                 return Err(self.restart_with(scope, PartitionSet::all(self.ring.partitions())));

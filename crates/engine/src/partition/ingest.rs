@@ -6,6 +6,7 @@ use crate::{
     failure::Failure,
     ingest_batch::{IngestHeader, IngestReader, IngestRecord},
 };
+use std::borrow::Cow;
 use tollgate_procedures::{
     Abort, Results, Tx,
     builtin::{
@@ -16,8 +17,7 @@ use tollgate_procedures::{
 };
 use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 use tollgate_registry::registry::RegisteredProcedure;
-use tollgate_schema::{catalog::Catalog, codec::response};
-use tollgate_storage::WriteError;
+use tollgate_schema::{catalog::Catalog, codec::response, redact};
 
 /// The size at which a dead-letter batch is closed. The last record may overshoot it, but the record size
 /// limit keeps the batch below the maximum batch size.
@@ -34,19 +34,11 @@ pub(crate) struct DeadLetter<'a> {
 impl<'a> DeadLetter<'a> {
     /// Creates the dead letter for a record whose call failed. Also returns the call's outcome.
     pub(crate) fn from_abort(
-        mut record: IngestRecord<'a>,
+        record: IngestRecord<'a>,
         abort: Abort,
         registered: &RegisteredProcedure,
         catalog: &Catalog,
     ) -> (Self, CallOutcome) {
-        // The record contains an untokenized value that must not be stored. It could be in any field, so drop
-        // them all.
-        if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
-            record.key = None;
-            record.value = None;
-            record.headers = &[];
-        }
-
         let failure = Failure::from_abort(abort, catalog);
         // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
         // error formats.
@@ -122,7 +114,7 @@ impl Partition {
 
 /// Appends records to the dead-letter topic. Each keeps its key, value and headers, and gains the headers
 /// `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its offset within the
-/// batch).
+/// batch). A record in which a card number has been redacted also gains `tollgate.redacted`.
 fn write_dead_letters(
     tx: &mut Tx<'_>,
     header: &IngestHeader<'_>,
@@ -134,16 +126,26 @@ fn write_dead_letters(
     for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
         let part = header.part.to_string();
         let delta = record.offset_delta.to_string();
+        let reason = redact::text(reason);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
-        let mut headers: Vec<(&str, Option<&[u8]>)> = IngestReader::headers(record.headers).collect();
+
+        // Redaction keeps all lengths, so the encoded headers stay valid.
+        let parts = [record.key, record.value, Some(record.headers)].map(|part| {
+            part.map(|bytes| if header.redacts_records { redact::bytes(bytes) } else { bytes.into() })
+        });
+        let [key, value, encoded_headers] = parts.each_ref().map(Option::as_deref);
+
+        let mut headers = Vec::from_iter(IngestReader::headers(encoded_headers.unwrap_or_default()));
+        if parts.iter().flatten().any(|part| matches!(part, Cow::Owned(_))) {
+            headers.push(("tollgate.redacted", Some(b"true")));
+        }
         headers.push(("tollgate.error", Some(reason.as_bytes())));
         headers.push(("tollgate.topic", Some(header.topic_name.as_bytes())));
         headers.push(("tollgate.partition", Some(part.as_bytes())));
         headers.push(("tollgate.record", Some(delta.as_bytes())));
 
-        let IngestRecord { timestamp_ms, key, value, .. } = *record;
         // A timestamp in the future would block retention for all later dead letters.
-        let timestamp_ms = timestamp_ms.min(tx.now_us() / 1000);
+        let timestamp_ms = record.timestamp_ms.min(tx.now_us() / 1000);
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
         max_time_ms = max_time_ms.max(timestamp_ms);
 

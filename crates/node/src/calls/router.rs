@@ -25,10 +25,13 @@ use tollgate_procedures::{
     Kind, Procedure,
     parameter::{ParameterError, partition_of},
 };
-use tollgate_registry::{Registry, SharedRegistry, registry::ProcedureId};
+use tollgate_registry::{
+    Registry, SharedRegistry,
+    registry::{self, ProcedureId},
+};
 use tollgate_rules::{
     Policy,
-    formats::{json_event::MessageError, prepare, tokens::TokenKey},
+    formats::{json_event::MessageError, tokens::TokenKey},
 };
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -233,26 +236,27 @@ impl CallRouter {
         }
     }
 
-    /// Computes a policy's inputs and tokens. Returns `None` if it has neither.
+    /// Computes a policy's inputs, and converts numbers to tokens. Returns `None` if nothing changes.
     ///
     /// Call this exactly once, and before [`CallRouter::target`], because it can change the partitioning key.
     #[inline]
     pub fn prepare(
         &self,
+        procedure: &Procedure,
         policy: Option<&Policy>,
         parameters: &[u8],
-    ) -> Result<Option<Vec<u8>>, AdmissionError> {
-        match policy {
-            Some(policy) if policy.event.needs_preparation() => {
-                Ok(Some(prepare::parameters(&policy.event, &policy.trigger, self.token_key(), parameters)?))
-            }
-            _ => Ok(None),
-        }
+    ) -> Result<Option<Vec<u8>>, ParameterError> {
+        let catalog = || self.registry.get().catalog().clone();
+        registry::prepare(procedure, policy, self.token_key(), catalog, parameters)
     }
 
-    /// Like `prepare`, but looks up the policy by procedure ID and always returns the parameters.
+    /// Like `prepare`, but looks up the procedure by ID and always returns the parameters.
     pub fn prepare_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
-        Ok(self.prepare(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
+        let registry = self.registry.get();
+        let registered = registry.get(id);
+        Ok(self
+            .prepare(&registered.procedure, registered.policy.as_deref(), &parameters)?
+            .unwrap_or(parameters))
     }
 
     /// Returns the target partition of a call. `destination` is the partition that the caller specified, if

@@ -46,7 +46,6 @@ use tollgate_registry::{
 use tollgate_rules::{
     CompiledCatalog,
     deploy::{change_warnings, deployments::DeploymentProgress},
-    formats::tokens,
     model::Ruleset,
     model_store::ModelSet,
     tiering,
@@ -74,10 +73,10 @@ pub trait SchemaDependent: Send + Sync {
     fn on_schema_change(&self, registry: &Registry);
 }
 
-/// Rejects packs with token fields unless the router has the matching token key.
+/// Rejects token columns and parameters unless the router has a token key.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> anyhow::Result<()> {
-        Ok(tokens::check(&registry.decision_policies(), self.token_key().is_some())?)
+        Ok(registry.check_token_key(self.token_key().is_some())?)
     }
 
     fn on_schema_change(&self, _: &Registry) {}

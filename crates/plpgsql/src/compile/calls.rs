@@ -128,7 +128,9 @@ impl Compiler<'_> {
             };
 
             let parameter = &routine.parameters[position];
-            if values[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
+            let value = self.value_as(cursor, &[","], parameter.sql_type)?;
+            self.check_token_argument(start, parameter, &value)?;
+            if values[position].replace(value).is_some() {
                 return Err(error_at(
                     start,
                     format!("parameter {} is specified more than once", parameter.name),

@@ -169,6 +169,7 @@ impl Compiler<'_> {
         let first = cursor.peek();
         let value = self.value(cursor, &["WHEN"], SqlType::Text)?;
         let slot = self.allocate("", value.sql_type, None)?;
+        self.set_token_type(slot, value.is_token);
         let target = self.target(first, Binding::Scalar(slot), value.sql_type)?;
         self.emit(first, Action::Assign(target, value));
         cursor.expect("WHEN")?;
@@ -242,6 +243,7 @@ impl Compiler<'_> {
             let array = self.value(cursor, &["LOOP"], SqlType::Text)?;
             let element =
                 array.sql_type.element().ok_or_else(|| error_at(first, "FOREACH needs an array"))?;
+            self.require_plain(target, binding)?;
             Ok(Iteration::Elements(self.target(target, binding, element)?, array))
         } else if !cursor.accept("FOR") {
             Ok(Iteration::While(Value::new(Expression::literal(Datum::Boolean(true)), SqlType::Boolean)))

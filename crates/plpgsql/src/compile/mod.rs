@@ -4,6 +4,7 @@ mod calls;
 mod control;
 mod raise;
 mod sql;
+mod token_type;
 mod tokens;
 mod variables;
 
@@ -15,7 +16,7 @@ use tollgate_schema::{
     lexer::{self, Token},
     plpgsql::{ParameterDecl, ParameterMode, Plpgsql},
 };
-use tollgate_sql::{Column, PlanBudget, SqlError, SqlType};
+use tollgate_sql::{Column, PlanBudget, SqlError, SqlType, TokenRole};
 use variables::{Binding, DataType, Record, Scalar, Scope};
 
 type Result<T> = std::result::Result<T, SqlError>;
@@ -45,6 +46,25 @@ pub fn compile(
     resolver: Resolver<'_>,
     budget: &PlanBudget,
 ) -> Result<Program> {
+    // The earlier uses of a parameter that turns out to be a token must be compiled again.
+    let mut inferred_tokens = BTreeSet::new();
+    loop {
+        let known = inferred_tokens.len();
+        let program = compile_with(name, source, catalog, resolver, budget, &mut inferred_tokens)?;
+        if inferred_tokens.len() == known {
+            return Ok(program);
+        }
+    }
+}
+
+fn compile_with(
+    name: &str,
+    source: &Plpgsql,
+    catalog: &Catalog,
+    resolver: Resolver<'_>,
+    budget: &PlanBudget,
+    inferred_tokens: &mut BTreeSet<Slot>,
+) -> Result<Program> {
     let program =
         Program { name: name.to_string(), key_parameters: Some(BTreeSet::new()), ..Program::default() };
     let mut compiler = Compiler {
@@ -59,6 +79,7 @@ pub fn compile(
         first_line: source.body.at.line,
         nesting: 0,
         caught: None,
+        inferred_tokens,
     };
 
     // The defaults are compiled first, because they cannot refer to parameters.
@@ -103,28 +124,51 @@ struct Compiler<'c> {
     nesting: usize,
     /// The first slot of the error that the enclosing handler caught.
     caught: Option<Slot>,
+    /// The parameters that are used as tokens without being declared `TOKEN`.
+    inferred_tokens: &'c mut BTreeSet<Slot>,
 }
 
 impl Compiler<'_> {
     fn parameter(&mut self, ParameterDecl { name, mode, type_name, default }: &ParameterDecl) -> Result<()> {
         let tokens = tokenize(type_name)?;
         // As in PostgreSQL, the length or precision of a parameter's type has no effect.
-        let DataType::Scalar(sql_type, _) = self.data_type(&tokens[..tokens.len() - 1])? else {
-            return Err(error_at(tokens[0], "a parameter cannot be a record; declare one for each field"));
+        let (sql_type, token_role) = match self.data_type(&tokens[..tokens.len() - 1])? {
+            DataType::Token => (SqlType::Varchar, TokenRole::Declared),
+            DataType::Scalar(sql_type, _) if self.inferred_tokens.contains(&self.scalars.len()) => {
+                (sql_type, TokenRole::Inferred)
+            }
+            DataType::Scalar(sql_type, _) if sql_type.is_string() && *mode != ParameterMode::Out => {
+                (sql_type, TokenRole::Undecided)
+            }
+            DataType::Scalar(sql_type, _) => (sql_type, TokenRole::Plain),
+            _ => {
+                return Err(error_at(
+                    tokens[0],
+                    "a parameter cannot be a record; declare one for each field",
+                ));
+            }
         };
 
         let slot = self.allocate(name, sql_type, None)?;
+        self.scalars[slot].token_role = token_role;
         if let Some(default) = default {
             let tokens = tokenize(default)?;
             let mut cursor = Cursor::new(&tokens);
             let value = self.value_as(&mut cursor, &[], sql_type)?;
             cursor.expect_end()?;
+            self.check_token_assignment(tokens[0], slot, &value)?;
             self.program.defaults.push((self.scalars[slot].target(slot, Vec::new()), value));
         }
 
         let signature = &mut self.program.signature;
         let has_default = default.is_some();
-        signature.parameters.push(SqlParameter { name: name.clone(), mode: *mode, sql_type, has_default });
+        signature.parameters.push(SqlParameter {
+            name: name.clone(),
+            mode: *mode,
+            sql_type,
+            has_default,
+            token_role,
+        });
         if *mode != ParameterMode::In {
             let unnamed = name.starts_with('$').then(|| format!("column{}", signature.output.len() + 1));
             signature.output.push(Column::new(unnamed.as_ref().unwrap_or(name), sql_type));

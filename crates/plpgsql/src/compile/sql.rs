@@ -2,7 +2,7 @@
 //! they may refer to, and maps the planner's error positions back to the source.
 
 use super::{
-    Binding, Compiler, Cursor, Result, Token,
+    Binding, Compiler, Cursor, Result, Scalar, Token,
     tokens::{error_at, locate, name_of, take_until, top_level},
     variables::casts,
 };
@@ -10,9 +10,10 @@ use crate::program::{Action, Destination, Guard, Slot, Source, Sql, Value};
 use tollgate_schema::{
     ddl::Position,
     lexer::{Kind, Locator},
+    token::TOKEN,
 };
 use tollgate_sql::{
-    SqlError, SqlType, Statement,
+    SqlError, SqlType, Statement, TokenRole,
     embedded::{Prepared, Variable},
 };
 
@@ -68,7 +69,8 @@ impl Compiler<'_> {
     /// Makes a variable visible to a statement under a name, and returns its parameter number.
     fn expose(&self, text: &mut Text, slot: Slot, qualifier: Option<String>, name: String) -> Result<usize> {
         self.budget.spend(64 + text.variables.len())?;
-        let variable = Variable { qualifier, name, sql_type: self.scalars[slot].sql_type, slot };
+        let Scalar { sql_type, token_role, .. } = self.scalars[slot];
+        let variable = Variable { qualifier, name, sql_type, token_role, slot };
         if let Some(position) = text.variables.iter().position(|known| *known == variable) {
             return Ok(position + 1);
         }
@@ -192,6 +194,9 @@ impl Compiler<'_> {
             self.program.written_tables.insert(write.table());
         }
 
+        let is_new = |slot: &Slot| self.scalars[*slot].token_role == TokenRole::Undecided;
+        self.inferred_tokens.extend(sql.prepared.token_variables().filter(is_new));
+
         self.program.key_parameters = self.program.key_parameters.take().and_then(|mut slots| {
             for key in &sql.prepared.keys {
                 slots.insert(key.as_ref()?.as_variable()?);
@@ -224,8 +229,9 @@ impl Compiler<'_> {
         let Sql { prepared, guards } = self.prepare(text, &[preferred])?;
         let [column] = prepared.columns() else { return Err(SqlError::syntax("expected a single value")) };
         let sql_type = column.sql_type;
+        let is_token = column.declared == Some(TOKEN);
         let source = prepared.as_expression().map_or(Source::Query(prepared), Source::Simple);
-        Ok(Value { source, guards, casts: Vec::new(), sql_type })
+        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token })
     }
 
     /// Compiles an expression and converts it as an assignment does.

@@ -6,9 +6,9 @@ use super::{
     tokens::{error_at, expect_assignment, locate, name_of, take_name, take_until},
 };
 use crate::program::{Action, Guard, Row, Slot, Target, Value};
-use tollgate_schema::{lexer::Kind, suggest::did_you_mean};
+use tollgate_schema::{lexer::Kind, suggest::did_you_mean, token::TOKEN};
 use tollgate_sql::{
-    Column, Function, SqlError, SqlType,
+    Column, Function, SqlError, SqlType, TokenRole,
     embedded::Expression,
     postgres::{self, Coercion, Modifier},
 };
@@ -35,6 +35,7 @@ pub(super) enum Binding {
 pub(super) struct Scalar {
     pub(super) name: String,
     pub(super) sql_type: SqlType,
+    pub(super) token_role: TokenRole,
     modifier: Option<Modifier>,
     is_constant: bool,
     is_not_null: bool,
@@ -63,6 +64,7 @@ pub(super) struct Record {
 
 pub(super) enum DataType {
     Scalar(SqlType, Option<Modifier>),
+    Token,
     Row(Vec<Column>),
     Record,
 }
@@ -90,6 +92,10 @@ fn modifier(column: &Column) -> Option<Modifier> {
     column.declared.and_then(Modifier::of_column)
 }
 
+fn is_token(column: &Column) -> bool {
+    column.declared == Some(TOKEN)
+}
+
 impl Compiler<'_> {
     pub(super) fn allocate(
         &mut self,
@@ -105,6 +111,7 @@ impl Compiler<'_> {
         self.scalars.push(Scalar {
             name: name.to_string(),
             sql_type,
+            token_role: TokenRole::Plain,
             modifier,
             is_constant: false,
             is_not_null: false,
@@ -113,6 +120,20 @@ impl Compiler<'_> {
         });
 
         Ok(self.scalars.len() - 1)
+    }
+
+    /// Gives a new variable the type `TOKEN` if `is_token` is set. Returns its slot.
+    pub(super) fn set_token_type(&mut self, slot: Slot, is_token: bool) -> Slot {
+        if is_token {
+            self.scalars[slot].token_role = TokenRole::Declared;
+        }
+        slot
+    }
+
+    /// Allocates a variable with the type of a column.
+    fn allocate_for(&mut self, column: &Column) -> Result<Slot> {
+        let slot = self.allocate(&column.name, column.sql_type, modifier(column))?;
+        Ok(self.set_token_type(slot, is_token(column)))
     }
 
     pub(super) fn bind(&mut self, name: String, binding: Binding) {
@@ -214,18 +235,23 @@ impl Compiler<'_> {
 
         match tokens {
             [word] if word.is("RECORD") => Ok(DataType::Record),
+            [word] if word.is("TOKEN") => Ok(DataType::Token),
             [table @ .., sign, word] if sign.is("%") && word.is("ROWTYPE") => {
                 columns(&[], table).map(DataType::Row)
             }
             [name @ .., sign, word] if sign.is("%") && word.is("TYPE") => {
                 match (self.variable(&mut Cursor::new(tokens)), name) {
+                    (Ok(Binding::Scalar(slot)), _) if self.scalars[slot].token_role.is_token() => {
+                        Ok(DataType::Token)
+                    }
                     (Ok(Binding::Scalar(slot)), _) => {
                         Ok(DataType::Scalar(self.scalars[slot].sql_type, self.scalars[slot].modifier))
                     }
                     (Ok(Binding::Record(_)), _) => Err(error_at(*word, "%TYPE of a record is not supported")),
                     (Err(_), [table @ .., dot, column]) if dot.is(".") && column.is_name() => {
                         let selected = columns(&[*column], table)?;
-                        Ok(DataType::Scalar(selected[0].sql_type, modifier(&selected[0])))
+                        let scalar = DataType::Scalar(selected[0].sql_type, modifier(&selected[0]));
+                        Ok(if is_token(&selected[0]) { DataType::Token } else { scalar })
                     }
                     (Err(error), _) => Err(error),
                 }
@@ -269,6 +295,10 @@ impl Compiler<'_> {
             DataType::Scalar(sql_type, modifier) => {
                 Binding::Scalar(self.allocate(&name, sql_type, modifier)?)
             }
+            DataType::Token => {
+                let slot = self.allocate(&name, SqlType::Varchar, None)?;
+                Binding::Scalar(self.set_token_type(slot, true))
+            }
             _ if is_constant || is_not_null => {
                 return Err(error_at(first, "a record cannot be CONSTANT or NOT NULL"));
             }
@@ -293,9 +323,7 @@ impl Compiler<'_> {
     /// Creates a record with fixed columns, or a RECORD if there are none.
     fn record(&mut self, name: &str, columns: &[Column]) -> Result<Binding> {
         let shape = if columns.is_empty() { Some(self.allocate("", SqlType::Integer, None)?) } else { None };
-        let fields =
-            columns.iter().map(|column| self.allocate(&column.name, column.sql_type, modifier(column)));
-        let fields = fields.collect::<Result<_>>()?;
+        let fields = columns.iter().map(|column| self.allocate_for(column)).collect::<Result<_>>()?;
         self.records.push(Record { name: name.to_string(), shape, fields, known: Vec::new() });
         Ok(Binding::Record(self.records.len() - 1))
     }
@@ -328,6 +356,7 @@ impl Compiler<'_> {
         let action = match binding {
             Binding::Scalar(slot) => {
                 let mut value = self.value_as(cursor, &[], self.scalars[slot].sql_type)?;
+                self.check_token_assignment(first, slot, &value)?;
                 value.guards.extend(self.scalars[slot].guard.clone());
                 Action::Assign(self.target(first, binding, value.sql_type)?, value)
             }
@@ -417,6 +446,10 @@ impl Compiler<'_> {
         }
 
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
+            if !is_token(column) {
+                self.require_plain(token, binding)?;
+            }
+
             let target = self.target(token, binding, column.sql_type)?;
             // A value that comes from a column of the same type already fits.
             Ok(Target {
@@ -434,11 +467,15 @@ impl Compiler<'_> {
         let mut fields = Vec::new();
         self.budget.spend(unused.len() * columns.len())?;
         for column in columns {
-            let is_same = |scalar: &Scalar| scalar.name == column.name && scalar.sql_type == column.sql_type;
+            let is_same = |scalar: &Scalar| {
+                scalar.name == column.name
+                    && scalar.sql_type == column.sql_type
+                    && scalar.token_role.is_token() == is_token(column)
+            };
             let field = match unused.iter().position(|slot| is_same(&self.scalars[*slot])) {
                 Some(position) => unused.remove(position),
                 None => {
-                    let field = self.allocate(&column.name, column.sql_type, None)?;
+                    let field = self.allocate_for(column)?;
                     let name = format!("{}.{}", self.records[record].name, column.name);
                     self.scalars[field].guard = Some(Guard { shape, field, name });
                     self.records[record].known.push(field);

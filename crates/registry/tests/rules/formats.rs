@@ -344,26 +344,16 @@ fn invalid_format_and_token_settings_are_rejected() {
     }
 
     let mut pack = pack("bank");
-    assert!(
-        tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), false)
-            .unwrap_err()
-            .to_string()
-            .contains(tokens::NO_KEY)
-    );
+    let error = Registry::new().pack(&pack).unwrap().check_token_key(false).unwrap_err();
+    assert!(error.to_string().contains(tokens::NO_KEY), "{error}");
 
+    // The type belongs to the column, so it also applies to a policy that does not mention it.
     let second = "policy = 'second'\nevent = { table = 'authorizations', time = 'at' }\n\
                   entities.card = 'pan'\notherwise.action = 'PASS'";
     pack.files.push(("second.toml".to_string(), second.to_string()));
 
-    let result = tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), true);
-    assert!(result.unwrap_err().to_string().contains("second of pack bank would store it in plaintext"));
-
-    let [found] = &check_pack(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
-    assert!(
-        found.file == "second.toml"
-            && found.message.contains("second of pack bank would store it in plaintext"),
-        "{found}"
-    );
+    let (registry, _) = check_pack(&Registry::new(), &pack).unwrap();
+    assert!(registry.policies().get("bank", "second").unwrap().has_tokens());
 }
 
 #[test]
@@ -378,7 +368,7 @@ fn rule_that_inspects_a_token_warns() {
 }
 
 #[test]
-fn test_case_tokenizes_list_entries_and_rejects_plaintext_rows() {
+fn test_case_tokenizes_list_entries() {
     let failure = |before: &str| {
         let mut pack = pack("bank");
         pack.files.retain(|(name, _)| !name.ends_with(tollgate_rules::TEST_SUFFIX));
@@ -399,10 +389,6 @@ fn test_case_tokenizes_list_entries_and_rejects_plaintext_rows() {
         assert_eq!(failure(&format!("lists.stolen_cards = ['{entry}']")), "", "{entry}");
     }
 
-    let row =
-        "pan = '4111', message_id = 'b', mti = '0100', cents = 1, at = '2026-03-01', action = 'APPROVE'";
-    let error = failure(&format!("rows.authorizations = [{{ {row} }}]"));
-    assert!(error.contains("is tokenized and accepts only tokens"), "{error}");
     assert_eq!(failure("rows.tollgate_lists = [{ list = 'a' }]"), "cannot insert rows into tollgate_lists");
 }
 

@@ -2,12 +2,9 @@
 
 use super::*;
 use tollgate_registry::schema_change::SchemaChange;
-use tollgate_rules::{
-    deploy::change_warnings,
-    runtime::{
-        labels::{EventLabel, Label},
-        schedules,
-    },
+use tollgate_rules::runtime::{
+    labels::{EventLabel, Label},
+    schedules,
 };
 use tollgate_schema::{record, row::RowBuf};
 use tollgate_storage::{
@@ -101,11 +98,7 @@ fn entity_key_must_be_tokenized_in_all_policies() {
     let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
     let tokens = running(&with_policy(nightly)).registry().policies().clone();
-    let plaintext = running(&plaintext).registry().policies().clone();
     assert!(tokens.iter().all(|policy| policy.sources.entities[0].check_token("4111111111111111").is_err()));
-    assert!(
-        change_warnings::find(&tokens, &plaintext).concat().contains("E.k switches between tokenized and")
-    );
 }
 
 #[test]

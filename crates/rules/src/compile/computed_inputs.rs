@@ -106,6 +106,9 @@ impl PolicyCompiler<'_> {
             {
                 _ if !super::is_name(name) => format!("invalid field name '{name}': {}", super::NAME_RULE),
                 _ if is_taken => format!("{name} is already a column or field; choose another name"),
+                Some([column]) if column.is_token() => {
+                    format!("field {name} is not stored, so it cannot be a TOKEN; declare it as VARCHAR")
+                }
                 Some([column]) if !column.default_now => {
                     sources.push(ColumnDef { name: name.to_ascii_lowercase(), ..column.clone() });
                     continue;

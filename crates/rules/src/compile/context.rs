@@ -299,12 +299,7 @@ impl<'a> PolicyCompiler<'a> {
             paths.push(EntityPath {
                 ledgers: self.context.ledgers_of(&entity.name).cloned().collect(),
                 row_columns,
-                is_token: self
-                    .definition
-                    .event
-                    .iter()
-                    .flat_map(|event| &event.tokens)
-                    .any(|name| is_name(name.get_ref())),
+                is_token: event.table.is_token(&column),
                 name: entity.name,
                 value,
                 key_type,

@@ -111,7 +111,7 @@ impl PolicyCompiler<'_> {
 
         event.table.unknown_fields = definition.unknown_fields;
         // The checks of the currency and of the computed inputs need to know the tokenized columns.
-        self.tokens(&mut event.table);
+        self.tokens(definition, table, &mut event.table);
         self.currency(definition, table, &mut event);
         self.computed_inputs(definition, table, &mut event.table)?;
         self.check_optional_fields(definition, &event.table);

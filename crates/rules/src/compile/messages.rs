@@ -1,6 +1,6 @@
 //! Compiles the message formats of a policy's endpoints, and its tokenized columns.
 
-use super::PolicyCompiler;
+use super::{PolicyCompiler, definition::EventDefinition};
 use crate::{
     formats::{iso8583, iso20022},
     model::{
@@ -9,19 +9,33 @@ use crate::{
     },
 };
 use tollgate_procedures::transaction::Outcome;
-use tollgate_schema::{suggest::did_you_mean, types::Type, value::Value};
+use tollgate_schema::{catalog::TableDef, suggest::did_you_mean, types::Type, value::Value};
 use toml::Spanned;
 
 impl PolicyCompiler<'_> {
-    /// Sets the event's tokenized columns.
-    pub(super) fn tokens(&mut self, event: &mut EventTable) {
-        let definition = self.definition;
-        for name in definition.event.iter().flat_map(|event| &event.tokens) {
-            match token_position(event, name.get_ref(), definition.asked_by.is_some()) {
-                Ok(position) => event.tokens.push(position),
-                Err(message) => self.diagnostics.error(name.span().start, message),
+    /// Sets the event's tokenized columns: those in `tokens`, and those that already have the type `TOKEN`.
+    pub(super) fn tokens(&mut self, definition: &EventDefinition, table: &TableDef, event: &mut EventTable) {
+        let listed = definition.tokens.iter().map(|name| (name.get_ref().clone(), name.span().start));
+        let typed = table.columns.iter().filter(|column| column.is_token());
+        let typed = typed.map(|column| (column.name.to_ascii_lowercase(), definition.table.span().start));
+
+        let mut names: Vec<(String, usize)> = listed.collect();
+        for (name, offset) in typed {
+            let is_supplied = event.parameters.iter().any(|parameter| parameter.name == name);
+            if is_supplied && names.iter().all(|(known, _)| !known.eq_ignore_ascii_case(&name)) {
+                names.push((name, offset));
             }
         }
+
+        for (name, offset) in names {
+            match token_position(event, &name, self.definition.asked_by.is_some()) {
+                Ok(position) => event.tokens.push(position),
+                Err(message) => self.diagnostics.error(offset, message),
+            }
+        }
+
+        event.tokens.sort_unstable();
+        event.tokens.dedup();
     }
 
     /// Sets the format of each endpoint.

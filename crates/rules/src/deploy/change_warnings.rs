@@ -1,6 +1,6 @@
 //! Warnings about state that is lost or reinterpreted when one set of policies replaces another.
 
-use crate::model::{EventTable, Matching, Policies, Policy};
+use crate::model::{Matching, Policies, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cel::{Operand, format_duration};
 use tollgate_schema::catalog::TableId;
@@ -13,18 +13,7 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
         .chain(changed_lists(policies, after))
         .chain(multi_partition_warnings(policies, after));
 
-    let token_warnings = untokenized_columns(policies, after)
-        .into_iter()
-        .chain(untokenized_columns(after, policies))
-        .map(|column| {
-            format!(
-                "{column} switches between tokenized and plaintext: windows, ledgers and lists will not \
-                 match existing data, and a retry of an earlier event will be rejected or decided again"
-            )
-        });
-
     orphaned_decisions(policies, after)
-        .chain(token_warnings)
         .chain(changed_inputs(policies, after))
         .chain(state_warnings)
         .chain(ignored_initial_entries(policies, after))
@@ -40,23 +29,6 @@ fn changed_inputs(policies: &Policies, after: &Policies) -> impl Iterator<Item =
             old.id.full_name
         ))
     })
-}
-
-/// Returns the columns that `policies` tokenize but `others` store in plaintext, as `TABLE.column`.
-pub fn untokenized_columns(policies: &Policies, others: &Policies) -> BTreeSet<String> {
-    let columns = |policies: &Policies, are_tokens: bool| -> BTreeSet<String> {
-        let events = policies.iter().filter(|policy| policy.stores_decisions()).map(|policy| &policy.event);
-        let qualified_names = |event: &EventTable| {
-            let names = event.names.iter().enumerate();
-            let names = names.filter(|(position, _)| event.tokens.contains(position) == are_tokens);
-            Vec::from_iter(names.map(|(_, name)| format!("{}.{name}", event.table_name)))
-        };
-        events.flat_map(qualified_names).collect()
-    };
-
-    let tokenized = columns(policies, true);
-    let plaintext = columns(others, false);
-    tokenized.intersection(&plaintext).cloned().collect()
 }
 
 /// Returns a warning for each policy that changes from single-partition to multi-partition.

@@ -171,14 +171,11 @@ fn reject(pack: &PackDef, found: Vec<Diagnostic>) -> Result<(), PackError> {
 /// Rejects a catalog in which a policy cannot run correctly.
 fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
     let mut custom_policies = Vec::<&Policy>::new();
-    let all = after.policies();
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            let plaintext = tokens::plaintext_conflict(policy, &all);
-            let conflict = plaintext.map(|message| Conflict { subject: &policy.id.name, message });
-            let conflict = conflict
-                .or_else(|| procedure_conflict(policy, &custom_policies))
-                .or_else(|| missing_topic(policy, after));
+            let conflict = procedure_conflict(policy, &custom_policies)
+                .or_else(|| missing_topic(policy, after))
+                .or_else(|| plaintext_lookup(policy, after));
             if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
                 return Err(conflict.error(pack, policy));
             }
@@ -293,6 +290,24 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
     }
 
     None
+}
+
+/// Detects an entity whose key is not a token, although its row or history is keyed by one.
+fn plaintext_lookup<'p>(policy: &'p Policy, catalog: &Catalog) -> Option<Conflict<'p>> {
+    let plain_entities = policy.sources.entities.iter().filter(|entity| !entity.is_token);
+    plain_entities.filter(|_| policy.stores_decisions()).find_map(|entity| {
+        let column = &policy.event.names[entity.value];
+        let tables = entity.histories.iter().map(|history| history.table).chain(entity.row);
+        let table = tables
+            .map(|id| catalog.table(id))
+            .find(|table| table.column(column).is_some_and(|position| table.columns[position].is_token()))?;
+
+        let message = format!(
+            "{}.{column} is a TOKEN, so the key of {} would never match; add {column} to tokens in [event]",
+            table.name, entity.name
+        );
+        Some(Conflict { subject: &policy.id.name, message })
+    })
 }
 
 /// Detects an entity key that only some policies tokenize. The others would store it in plaintext and treat

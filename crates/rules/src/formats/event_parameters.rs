@@ -109,7 +109,6 @@ pub(crate) fn read_event(
     }
 
     reader.finish()?;
-    table.check_tokens(&values)?;
     identify(table, values, now_us)
 }
 

@@ -1,9 +1,10 @@
 //! Encodes the JSON response to an event, with the members and order that its policy specifies.
 
-use crate::model::{EventTable, OutputField, Policy, RuleLogic};
+use crate::model::{OutputField, Policy, RuleLogic};
 use serde_json::{Map, Value as Json, json};
 use tollgate_cel::{Kind, Observations};
 use tollgate_procedures::json::{JsonValue, Style};
+use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{codec::ParamReader, types::Type, value::Value};
 
 /// Appends the response to `out`. `values` is the result row of the policy's procedure, and `reply_ms` is the
@@ -77,12 +78,12 @@ fn write(value: &impl serde::Serialize, out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("serializing a string or number to a Vec cannot fail");
 }
 
-/// Encodes a parameter set as a JSON object keyed by column name. Dead letters use it when the original
+/// Encodes a parameter set as a JSON object keyed by parameter name. Dead letters use it when the original
 /// record must not be stored.
-pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
+pub fn event_json(declared: &[Parameter], parameters: &[u8]) -> Vec<u8> {
     let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
     let mut out = vec![b'{'];
-    for (name, value) in event_table.names.iter().zip(values) {
+    for (Parameter { name, .. }, value) in declared.iter().zip(values) {
         if out.len() > 1 {
             out.push(b',');
         }

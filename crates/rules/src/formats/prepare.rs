@@ -4,10 +4,7 @@
 //! Preparation precedes routing, because it can change the partitioning key. It is not idempotent, so it runs
 //! once, on the node that executes the call. Followers forward the original request.
 
-use super::{
-    event_parameters,
-    tokens::{self, INVALID_NUMBER, NO_KEY, TokenKey},
-};
+use super::{event_parameters, tokens::TokenKey};
 use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
 use std::borrow::Cow;
 use tollgate_cel::budget;
@@ -15,6 +12,7 @@ use tollgate_procedures::parameter::{ParameterError, ValueError, value_of};
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
     record::is_of_type,
+    token::{self, Tokenizer},
     types::Type,
     value::{Value, convert},
 };
@@ -26,14 +24,14 @@ pub fn parameters(
     key: Option<&TokenKey>,
     set: &[u8],
 ) -> Result<Vec<u8>, ParameterError> {
-    let Some(inputs) = &table.inputs else { return tokens::tokenize(table, trigger, key, set) };
     let mut reader = ParamReader::new(set)?;
-    if !inputs.fields.get(reader.total()..).is_some_and(|rest| rest.iter().all(|field| field.omittable)) {
-        return Err(ParameterError::count(&trigger.procedure, inputs.fields.len(), reader.total()));
+    let declared = table.fields();
+    if !declared.get(reader.total()..).is_some_and(|rest| rest.iter().all(|field| field.omittable)) {
+        return Err(ParameterError::count(&trigger.procedure, declared.len(), reader.total()));
     }
 
-    let mut fields = Vec::with_capacity(inputs.fields.len());
-    for (position, field) in inputs.fields.iter().enumerate() {
+    let mut fields = Vec::with_capacity(declared.len());
+    for (position, field) in declared.iter().enumerate() {
         let value = value_of(&reader.next_param()?.unwrap_or(RawParam::Omitted), field.column_type);
         fields.push(value.map_err(|reason| field_error(table, position, reason.to_string()))?);
     }
@@ -42,7 +40,7 @@ pub fn parameters(
 
     let mut out = Vec::with_capacity(2 * set.len());
     let mut writer = ParamWriter::new(&mut out);
-    for value in &compute(table, inputs, key, fields)? {
+    for value in &prepared(table, key, fields)? {
         writer.put_value(value);
     }
     writer.finish();
@@ -62,14 +60,7 @@ pub fn values(
         fit(value, field.column_type).map_err(|reason| field_error(table, position, reason))?;
     }
 
-    if let Some(inputs) = &table.inputs {
-        values = compute(table, inputs, key, values)?;
-    } else {
-        for &slot in &table.tokens {
-            values[slot] = token(table, key, slot, &values)?;
-        }
-    }
-
+    values = prepared(table, key, values)?;
     for (position, (value, bounds)) in values.iter_mut().zip(&table.bounds).enumerate() {
         if value.is_null() {
             *value = event_parameters::default_of(table, position, now_us)?;
@@ -80,6 +71,22 @@ pub fn values(
     values.resize(table.names.len(), Value::Null);
     let at_us = event_parameters::check_time_and_id(table, &mut values, now_us)?;
     Ok((values, at_us))
+}
+
+/// Converts the values of the fields to those of the parameters.
+fn prepared(
+    table: &EventTable,
+    key: Option<&TokenKey>,
+    mut values: Vec<Value>,
+) -> Result<Vec<Value>, ParameterError> {
+    if let Some(inputs) = &table.inputs {
+        return compute(table, inputs, key, values);
+    }
+
+    for &slot in &table.tokens {
+        values[slot] = token(table, key, slot, &values)?;
+    }
+    Ok(values)
 }
 
 /// Converts a value in place, without copying a string that already fits.
@@ -93,7 +100,7 @@ fn fit(value: &mut Value, wanted: Type) -> Result<(), String> {
 }
 
 fn field_error(table: &EventTable, position: usize, reason: String) -> ParameterError {
-    ParameterError::value(&table.fields()[position].name, position, tokens::masked(table, reason))
+    ParameterError::value(&table.fields()[position].name, position, reason)
 }
 
 fn column_error(table: &EventTable, slot: usize, reason: String) -> ParameterError {
@@ -111,8 +118,10 @@ fn token(
     debug_assert!(table.tokens.contains(&slot), "the column is not tokenized");
 
     let Value::Varchar(number) = &slots[slot] else { return Ok(Value::Null) };
-    let token = key.ok_or(NO_KEY).and_then(|key| key.token(number).ok_or(INVALID_NUMBER));
-    token.map(Value::Varchar).map_err(|reason| column_error(table, slot, reason.to_string()))
+    let token = token::convert(key.map(|key| key as &dyn Tokenizer), number);
+    token
+        .map(|token| Value::Varchar(token.into_owned()))
+        .map_err(|reason| column_error(table, slot, reason.to_string()))
 }
 
 /// Returns the event's parameters. Those that default to the decision time stay NULL, so that a retry is
@@ -213,7 +222,7 @@ fn evaluate(
         let cause = formula.missing(&visible).filter(|missing| missing.expression != column.name);
         return Err(cause.map_or("is missing".to_string(), |cause| format!("cannot be computed: {cause}")));
     } else if !is_tokenized {
-        let unfit = |reason| tokens::masked(table, format!("the computed value does not fit: {reason}"));
+        let unfit = |reason| format!("the computed value does not fit: {reason}");
         fit(&mut value, column.column_type).map_err(unfit)?;
     }
 

@@ -1,22 +1,18 @@
 //! Tokenization of card and phone numbers with a keyed hash (HMAC-SHA256).
 //!
-//! The front end replaces a number with its token before routing the call, so later stages never see the
-//! plaintext. As a second line of defense, the policy's procedure accepts only tokens. [`columns`] extends
-//! this check to SQL and bulk loaders.
+//! See [`tollgate_schema::token`] for the type of the columns and parameters that hold tokens.
 
-use crate::model::{
-    ColumnSource, EventTable, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
-};
+use crate::model::{ColumnSource, Policy, TOKEN_BYTES, TOKEN_PREFIX, hex, is_token};
 use regex::{Captures, Regex};
 use ring::hmac;
-use std::sync::{Arc, LazyLock};
-use tollgate_procedures::parameter::{ParameterError, is_null};
+use std::sync::Arc;
 use tollgate_schema::{
-    catalog::Catalog,
-    codec::{ParamReader, ParamWriter, RawParam},
+    catalog::{Catalog, TableId},
+    token::Tokenizer,
     types::Type,
 };
-use tollgate_storage::TokenColumns;
+
+pub use tollgate_schema::token::{INVALID_NUMBER, NO_KEY};
 
 /// Digit group separators, which are removed before hashing.
 pub(crate) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
@@ -25,13 +21,6 @@ pub(crate) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
 const KEY_BYTES_MIN: usize = 32;
 
 const COMPOSITE_BYTES_MAX: usize = 1024;
-
-/// The error for a value that cannot be tokenized. It deliberately omits the value.
-pub const INVALID_NUMBER: &str =
-    "must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )";
-
-/// The error for an operation that needs a token key when none is configured.
-pub const NO_KEY: &str = "no token key is configured; set token_key_file or token_key_command on the server";
 
 /// The database's data key, from which tokens are derived. It does not implement `Debug`, so it cannot be
 /// logged.
@@ -47,9 +36,6 @@ pub enum TokenError {
     ShortKey,
     #[error("{0}, but {NO_KEY}")]
     MissingKey(String),
-    /// One policy would store a column in plaintext that another one tokenizes.
-    #[error("{0}")]
-    Plaintext(String),
 }
 
 impl TokenKey {
@@ -96,54 +82,10 @@ impl TokenKey {
     }
 }
 
-/// Returns a copy of the parameter set with the values of tokenized columns replaced by tokens.
-pub(super) fn tokenize(
-    event_table: &EventTable,
-    trigger: &Trigger,
-    key: Option<&TokenKey>,
-    parameters: &[u8],
-) -> Result<Vec<u8>, ParameterError> {
-    let mut reader = ParamReader::new(parameters)?;
-    let declared = &event_table.parameters;
-    if reader.total() > declared.len() {
-        return Err(ParameterError::count(&trigger.procedure, declared.len(), reader.total()));
+impl Tokenizer for TokenKey {
+    fn tokenize(&self, number: &str) -> Option<String> {
+        self.token(number)
     }
-
-    let mut out = Vec::with_capacity(parameters.len() + TOKEN_BYTES * event_table.tokens.len());
-    let mut writer = ParamWriter::new(&mut out);
-    for (position, parameter) in declared.iter().enumerate() {
-        let Some(raw) = reader.next_param()? else { break };
-        let invalid = |reason: &str| ParameterError::value(&parameter.name, position, reason);
-        if is_null(&raw, parameter.column_type) {
-            writer.put_null();
-        } else if event_table.tokens.contains(&position) {
-            let key = key.ok_or_else(|| invalid(NO_KEY))?;
-            let token = if let RawParam::Varchar(number) = raw { key.token(number) } else { None };
-            writer.put_str(&token.ok_or_else(|| invalid(INVALID_NUMBER))?);
-        } else {
-            // Validate here, because the procedure's error would quote the value, which may be a misplaced
-            // card number.
-            let value = tollgate_procedures::parameter::value_of(&raw, parameter.column_type);
-            writer.put_value(&value.map_err(|reason| invalid(&mask(&reason.to_string())))?);
-        }
-    }
-
-    reader.finish()?;
-    writer.finish();
-    Ok(out)
-}
-
-/// Masks long numbers in an error message if the policy uses tokens, so that it is safe to return and store.
-pub fn masked(event_table: &EventTable, reason: String) -> String {
-    if event_table.tokens.is_empty() { reason } else { mask(&reason) }
-}
-
-/// Masks runs of six or more digits, with or without separators. All such runs are masked, because a parser
-/// may quote invalid input without knowing whether it belongs to a tokenized column.
-fn mask(reason: &str) -> String {
-    static NUMBER: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"[0-9]([ +./()-]*[0-9]){5,}").expect("the regex is valid"));
-    NUMBER.replace_all(reason, "******").into_owned()
 }
 
 /// Replaces each `token(4111111111111111)` in a test case file with the token.
@@ -176,80 +118,30 @@ pub(crate) fn mark_scheduled_tokens(pack: &mut [Policy]) {
     }
 }
 
-/// Returns the columns that no procedure may write in plaintext, or `None` if there are none. These are the
-/// tokenized event columns, their copies in streams, and the keys of tokenized entities.
-pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {
-    let mut names = Vec::new();
+/// Returns the columns that must become `TOKEN` columns, because the policies store tokens in them. These are
+/// the tokenized event columns, their copies in streams, and the keys of tokenized entities.
+pub fn unmarked_columns(policies: &[Arc<Policy>], catalog: &Catalog) -> Vec<(TableId, usize)> {
+    let mut columns = Vec::new();
     for Policy { event, sources, outputs, .. } in policies.iter().map(|policy| &**policy) {
-        let streams = outputs
-            .publish
-            .iter()
-            .chain(&outputs.alerts)
-            .map(|(stream, column_sources)| (*stream, column_sources));
-
+        let streams =
+            outputs.publish.iter().chain(&outputs.alerts).map(|(stream, sources)| (*stream, sources));
         for (table, column_sources) in streams.chain([(event.table, &event.column_sources)]) {
-            let table = catalog.table(table);
-            let is_token = |source: &ColumnSource| match source {
+            let is_token = |position: &usize| match &column_sources[*position] {
                 ColumnSource::Value(value) => event.tokens.contains(value),
                 _ => false,
             };
-            let columns = table.columns.iter().zip(column_sources).filter(|(_, source)| is_token(source));
-            names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
+            columns.extend((0..column_sources.len()).filter(is_token).map(|position| (table, position)));
         }
 
         for path in sources.entities.iter().filter(|path| path.is_token) {
-            if let Some(table) = path.row {
-                names.push((catalog.table(table).name.clone(), event.names[path.value].to_uppercase()));
-            }
+            let key = |table| Some((table, catalog.table(table).column(&event.names[path.value])?));
+            columns.extend(path.row.and_then(key));
         }
     }
 
-    let is_token = |text: &[u8]| str::from_utf8(text).is_ok_and(is_token);
-    (!names.is_empty()).then(|| Arc::new(TokenColumns { names, is_token }))
-}
-
-/// Checks that the server can run these policies without storing plaintext.
-///
-/// # Errors
-///
-/// Returns an error if a required key is missing, or if one policy would store in plaintext a column that
-/// another tokenizes.
-pub fn check(policies: &Policies, has_key: bool) -> Result<(), TokenError> {
-    for policy in policies.iter() {
-        if !has_key && let Some(value) = policy.event.tokens.first() {
-            return Err(TokenError::MissingKey(token_description(policy, *value)));
-        }
-        if let Some(conflict) = plaintext_conflict(policy, policies) {
-            return Err(TokenError::Plaintext(conflict));
-        }
-    }
-
-    Ok(())
-}
-
-/// Returns an error message if `policy` would store in plaintext a column that another policy tokenizes.
-pub(crate) fn plaintext_conflict(policy: &Policy, all: &Policies) -> Option<String> {
-    let Policy { event, id: PolicyId { name, pack, .. }, .. } = policy;
-    let shares_table = |other: &&Arc<Policy>| {
-        policy.stores_decisions() && other.stores_decisions() && other.event.table == event.table
-    };
-
-    all.iter().filter(shares_table).find_map(|tokenizing_policy| {
-        let is_plaintext = |column| event.names.contains(column) && !event.is_token(column);
-        let value = tokenizing_policy
-            .event
-            .tokens
-            .iter()
-            .find(|value| is_plaintext(&tokenizing_policy.event.names[**value]))?;
-
-        let token_description = token_description(tokenizing_policy, *value);
-        Some(format!(
-            "{token_description}, but policy {name} of pack {pack} would store it in plaintext; add it to \
-             tokens in that policy's [event]"
-        ))
-    })
-}
-
-fn token_description(Policy { id: PolicyId { name, pack, .. }, event, .. }: &Policy, value: usize) -> String {
-    format!("policy {name} of pack {pack} tokenizes {}", event.names[value])
+    columns.retain(|&(table, position)| {
+        let column = &catalog.table(table).columns[position];
+        !column.is_token() && matches!(column.column_type, Type::Varchar { .. })
+    });
+    columns
 }

@@ -6,7 +6,7 @@
 use super::{
     event::EventTable,
     input::{Input, InputBounds},
-    text::is_token,
+    is_token,
 };
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use tollgate_cel::{Formula, budget};
@@ -118,7 +118,7 @@ impl EventTable {
     }
 
     /// Returns whether a field is tokenized, or is a source field of a tokenized column.
-    pub(crate) fn is_secret_field(&self, field: usize) -> bool {
+    pub fn is_secret_field(&self, field: usize) -> bool {
         match &self.inputs {
             Some(inputs) => inputs.secrets.contains(&inputs.slots[field]),
             None => self.tokens.contains(&field),

@@ -7,9 +7,8 @@ use super::{
     ids::{DecisionId, decision_id},
     input::{InputBounds, UnknownFields},
     outputs::{ColumnSource, OutputField},
-    text::is_token,
 };
-use tollgate_procedures::parameter::{Parameter, ParameterError, ValueError};
+use tollgate_procedures::parameter::{Parameter, ValueError};
 use tollgate_schema::{
     catalog::{TableId, Ttl},
     types::{Type, VARCHAR_DEFAULT},
@@ -138,15 +137,6 @@ impl EventTable {
     /// Returns whether the named value is tokenized.
     pub(crate) fn is_token(&self, name: &str) -> bool {
         self.tokens.iter().any(|value| self.names[*value].eq_ignore_ascii_case(name))
-    }
-
-    /// Rejects plaintext in tokenized values.
-    pub(crate) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
-        let is_plaintext =
-            |position: &&usize| matches!(&values[**position], Value::Varchar(text) if !is_token(text));
-        let Some(&position) = self.tokens.iter().find(is_plaintext) else { return Ok(()) };
-        let reason = "must be tokenized but was received in plaintext; retry the request";
-        Err(ParameterError::value(&self.names[position], position, reason.to_string()))
     }
 
     /// Returns the decision ID for an event ID.

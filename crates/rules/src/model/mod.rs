@@ -63,11 +63,13 @@ pub use sources::{
     SystemTables,
 };
 pub(crate) use sources::{ListsTable, reads_other_partitions};
-pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, with_text_of};
-pub use text::{clip, is_token, text_of, words};
+pub(crate) use text::with_text_of;
+pub use text::{clip, text_of, words};
 pub(crate) use texts::TEXTS_BYTES_MAX;
 pub use texts::Texts;
 pub use tollgate_schema::timestamp::iso;
+pub use tollgate_schema::token::is_token;
+pub(crate) use tollgate_schema::token::{TOKEN_BYTES, TOKEN_PREFIX};
 pub use trigger::{
     Format, HistoryRead, HttpEndpoint, KafkaEndpoint, Routing, Schedule, SchemaFormat, Trigger,
     is_server_path,

@@ -1,6 +1,6 @@
 //! The stored data that rules read: entities, their histories, ledgers and lists.
 
-use super::{computed_inputs::Normalizer, matching::Matching, text::is_token};
+use super::{computed_inputs::Normalizer, is_token, matching::Matching};
 use std::sync::Arc;
 use tollgate_cel::Program;
 use tollgate_procedures::{abort::Abort, builtin, parameter::ValueError, transaction::Tx};

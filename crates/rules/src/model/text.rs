@@ -1,4 +1,4 @@
-//! Text representations of keys and tokens.
+//! Text representations of keys.
 
 use std::borrow::Cow;
 use tollgate_schema::value::Value;
@@ -41,15 +41,4 @@ pub fn clip(text: &str) -> &str {
 /// Returns the words of an expression that could be identifiers.
 pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|character: char| !character.is_alphanumeric() && character != '_')
-}
-
-pub(crate) const TOKEN_PREFIX: &str = "tok_";
-
-/// The length of every token: the prefix, and 128 bits in hexadecimal.
-pub(crate) const TOKEN_BYTES: usize = TOKEN_PREFIX.len() + 32;
-
-/// Returns whether the text has the format of a token.
-pub fn is_token(text: &str) -> bool {
-    let is_hex = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    text.len() == TOKEN_BYTES && text.strip_prefix(TOKEN_PREFIX).is_some_and(is_hex)
 }

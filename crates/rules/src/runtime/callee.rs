@@ -13,7 +13,7 @@ use crate::{
 use std::sync::{Arc, OnceLock};
 use tollgate_procedures::{
     Abort, MultiTx,
-    callee::{Callee, CalleeResult},
+    callee::{Callee, CalleeResult, TokenRole},
     parameter::Parameter,
     sql::SqlError,
 };
@@ -98,6 +98,20 @@ impl PolicyCallee {
 impl Callee for PolicyCallee {
     fn parameters(&self) -> &[Parameter] {
         self.policy.event.fields()
+    }
+
+    fn token_role(&self, position: usize) -> TokenRole {
+        let event = &self.policy.event;
+        let is_read = event.inputs.as_ref().is_some_and(|inputs| {
+            let slot = inputs.slots[position];
+            inputs.assignments.iter().any(|assignment| assignment.formula.variables.contains(&slot))
+        });
+
+        match (event.is_secret_field(position), is_read) {
+            (false, _) => TokenRole::Plain,
+            (true, false) => TokenRole::Inferred,
+            (true, true) => TokenRole::Declared,
+        }
     }
 
     fn columns(&self) -> &[(String, Type)] {

@@ -63,6 +63,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let mut procedure = Procedure::new(&policy.trigger.procedure, policy.event.fields().to_vec(), kind, code);
     procedure.prepared_parameters =
         policy.event.has_computed_inputs().then(|| policy.event.parameters.clone());
+    procedure.token_parameters.clone_from(&policy.event.tokens);
 
     let columns = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
     procedure = procedure.returning(columns);

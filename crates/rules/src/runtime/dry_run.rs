@@ -67,6 +67,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     procedure.reads_tables = decision.reads_tables.clone();
     procedure.is_bounded = decision.is_bounded;
     procedure.prepared_parameters.clone_from(&decision.prepared_parameters);
+    procedure.token_parameters.clone_from(&decision.token_parameters);
     procedure.with_footprint(move |ring, parameters| routed.footprint(ring, parameters))
 }
 

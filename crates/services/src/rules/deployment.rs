@@ -186,7 +186,8 @@ impl DeployRequest {
         let options = DeployOptions {
             is_shadow,
             author: self.author.clone(),
-            note: self.note.clone(),
+            // The store cannot redact the encoded details of a pending deployment.
+            note: self.note.as_deref().map(|note| tollgate_schema::redact::text(note).into_owned()),
             terms: self.terms.clone(),
             changes_schema: change.changes_schema(),
         };
@@ -315,16 +316,6 @@ impl DeployRequest {
             let request = self.deferrable(guards::with_guards(pack.clone(), &guards), &change, false);
 
             let policies = change.after().policies();
-            if is_rollback
-                && let Some(column) =
-                    change_warnings::untokenized_columns(registry.policies(), &policies).first()
-            {
-                return Err(SchemaRejection::User(format!(
-                    "this rollback would store the tokenized column {column} in plaintext; add the token \
-                     to the earlier rules and deploy them instead"
-                )));
-            }
-
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(tollgate_rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(change_warnings::find(registry.policies(), &policies));

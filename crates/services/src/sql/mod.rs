@@ -46,6 +46,7 @@ use tollgate_schema::{
     ddl,
     lexer::{Kind, Lexer},
     timestamp::ParsedTimestamp,
+    token::Tokenizer,
 };
 use tollgate_sql::{
     Clock, Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
@@ -124,6 +125,7 @@ impl Request {
     fn plan_context<'a>(&'a self, scope: &'a Scope) -> PlanContext<'a> {
         PlanContext {
             masks_personal: scope.masks_personal,
+            tokenizer: scope.tokenizer.as_ref(),
             system_views: &scope.system_views,
             conventions: self.conventions,
             extension: self.extension.as_deref(),
@@ -139,6 +141,7 @@ struct Scope {
     catalog: Arc<Catalog>,
     system_views: Vec<Arc<dyn SystemView>>,
     masks_personal: bool,
+    tokenizer: Option<Arc<dyn Tokenizer>>,
 }
 
 impl Scope {
@@ -146,7 +149,8 @@ impl Scope {
         let registry = service.router.registry();
         let masks_personal = access::masks_personal(caller);
         let system_views = system_views::views(registry.policies(), registry.catalog(), masks_personal);
-        Scope { catalog: registry.catalog().clone(), system_views, masks_personal }
+        let tokenizer = service.router.token_key().map(|key| Arc::new(key.clone()) as Arc<dyn Tokenizer>);
+        Scope { catalog: registry.catalog().clone(), system_views, masks_personal, tokenizer }
     }
 }
 

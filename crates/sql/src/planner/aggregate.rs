@@ -185,7 +185,7 @@ impl<'a> Planner<'a> {
         }
 
         let declared = match operands.first() {
-            Some(value) if is_min_or_max && !self.is_postgresql() => value.declared,
+            Some(value) if is_min_or_max && (!self.is_postgresql() || self.is_token(value)) => value.declared,
             _ => None,
         };
         let is_integral =

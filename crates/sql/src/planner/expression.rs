@@ -47,6 +47,7 @@ impl<'a> Planner<'a> {
 
         typed
             .and_then(|typed| fold_constants(typed, &self.state.budget))
+            .and_then(|typed| self.track_tokens(typed))
             .and_then(|typed| self.share_volatile_calls(typed))
             .map_err(|error| error.at(start_of(expr)))
     }
@@ -307,15 +308,22 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn subquery_value(&mut self, usage: SubqueryUse, query: &'a ast::Query) -> Result<Typed> {
-        let (node, Typed { expr, sql_type, is_integral, .. }) = self.column_query(query)?;
+        let (node, column) = self.column_query(query)?;
+        let is_token = self.is_token(&column);
+        let Typed { expr, sql_type, is_integral, .. } = column;
         if usage == SubqueryUse::Array && sql_type.element().is_some() {
             return Err(SqlError::unsupported("an array of arrays"));
         }
 
         let sql_type = if self.is_postgresql() { resolve_unknown(sql_type) } else { sql_type };
         let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
-        let value = Expr::Subquery(usage, self.subquery(node, Some(expr))?);
-        Ok(Typed { is_integral, ..Typed::new(value, sql_type) })
+        let subquery = self.subquery(node, Some(expr))?;
+        if is_token {
+            self.state.has_tokens = true;
+            self.state.token_slots.extend(subquery.column);
+        }
+
+        Ok(Typed { is_integral, ..Typed::new(Expr::Subquery(usage, subquery), sql_type) })
     }
 }
 

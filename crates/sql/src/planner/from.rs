@@ -170,7 +170,8 @@ impl<'a> Planner<'a> {
         if expr != Expr::Slot(slot) {
             computed.push((slot, expr));
         }
-        Ok(Field::new(field.name, slot, sql_type))
+
+        Ok(Field { declared: field.token_type(), ..Field::new(field.name, slot, sql_type) })
     }
 
     fn join_nodes(&mut self, left: Node, right: Node, outer: Outer, conditions: Vec<Expr>) -> Result<Node> {

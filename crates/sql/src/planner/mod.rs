@@ -13,6 +13,7 @@ mod postgres;
 pub(crate) mod procedure_call;
 mod query;
 mod select;
+pub(crate) mod tokens;
 mod variables;
 mod volatile;
 mod window;
@@ -26,16 +27,18 @@ use crate::{
     error::Result,
     execute::Frame,
     explain,
-    expression::{Expr, Slot},
+    expression::{Expr, Slot, Slots},
     limits::{COLUMNS_MAX, DEPTH_MAX, JOINS_MAX, PLAN_SIZE_MAX, RELATIONS_MAX},
     optimize::{Optimizer, Runs},
     plan::{Aggregate, Node, Window},
     script::{Syntax, check_name},
 };
 use sqlparser::ast;
+use tokens::TokenRole;
 use tollgate_schema::{
     catalog::{Catalog, QueryView},
     refinement::DeclaredType,
+    token::Tokenizer,
 };
 
 /// The approximate memory for one expression or column of a plan.
@@ -53,6 +56,8 @@ pub struct PlanContext<'a> {
     pub has_indexes: bool,
     /// Whether personal columns are masked when read.
     pub masks_personal: bool,
+    /// Converts the numbers that a request uses as tokens. A stored definition is planned without it.
+    pub tokenizer: Option<&'a std::sync::Arc<dyn Tokenizer>>,
     pub conventions: Conventions,
     /// The session time zone, which only PostgreSQL conventions use.
     pub time_zone: &'a crate::postgres::TimeZone,
@@ -72,6 +77,7 @@ impl<'a> PlanContext<'a> {
             catalog,
             has_indexes: true,
             masks_personal: false,
+            tokenizer: None,
             conventions: Conventions::VoltDb,
             time_zone: &crate::postgres::UTC,
             extension: None,
@@ -117,6 +123,7 @@ pub struct Parameter {
     pub sql_type: SqlType,
     /// The first column that the parameter is compared with or assigned to.
     pub column: Option<String>,
+    pub token_role: TokenRole,
 }
 
 /// Plans each statement of a script.
@@ -127,6 +134,22 @@ pub struct Parameter {
 /// is wrong.
 pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
     let mut parameters = declared_parameters(script, context)?;
+    loop {
+        // The earlier uses of a parameter that turns out to be a token must be planned again.
+        let plans = plan_with(script, context, parameters.clone())?;
+        let mut is_settled = true;
+        for (parameter, planned) in parameters.iter_mut().zip(&plans.parameters) {
+            is_settled &= parameter.token_role == planned.token_role;
+            parameter.token_role = planned.token_role;
+        }
+
+        if is_settled {
+            return Ok(plans);
+        }
+    }
+}
+
+fn plan_with(script: &Script, context: &PlanContext<'_>, mut parameters: Vec<Parameter>) -> Result<Plans> {
     let mut statements = Vec::new();
     let mut size = 0;
     for syntax in &script.statements {
@@ -159,7 +182,7 @@ fn declared_parameters(script: &Script, context: &PlanContext<'_>) -> Result<Vec
 
     let parameter = |index: usize| Parameter {
         sql_type: context.types.get(index).copied().unwrap_or_default(),
-        column: None,
+        ..Parameter::default()
     };
     Ok((0..script.parameters).map(parameter).collect())
 }
@@ -214,6 +237,10 @@ struct State {
     /// Whether pre-aggregation is disabled, because EXPLAIN ANALYZE would reveal the number of distinct
     /// masked values.
     hides_groups: bool,
+    /// Whether any expression so far involves a token.
+    has_tokens: bool,
+    /// The slots other than parameters that are known to hold tokens.
+    token_slots: Slots,
 }
 
 #[derive(Default)]
@@ -268,6 +295,11 @@ impl Field {
             is_integral: self.is_integral,
             ..Typed::new(Expr::Slot(self.slot), self.sql_type)
         }
+    }
+
+    /// Returns the declared type if it is `TOKEN`, which a copy of the column must keep.
+    fn token_type(&self) -> Option<DeclaredType> {
+        self.declared.filter(|declared| *declared == tollgate_schema::token::TOKEN)
     }
 
     fn column(&self) -> Column {
@@ -331,7 +363,9 @@ fn type_error(message: String) -> SqlError {
 }
 
 impl<'a> Planner<'a> {
-    fn new(context: &'a PlanContext<'a>, state: State) -> Planner<'a> {
+    fn new(context: &'a PlanContext<'a>, mut state: State) -> Planner<'a> {
+        state.has_tokens =
+            state.has_tokens || state.parameters.iter().any(|parameter| parameter.token_role.is_token());
         Planner {
             context,
             state,

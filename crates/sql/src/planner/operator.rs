@@ -1,7 +1,7 @@
 //! Planning of operators and keyword constructs such as CASE, CAST and BETWEEN. They are lowered to a small
 //! set of `Expr` variants and function calls.
 
-use super::{Planner, Relation, Typed, expression::start_of, size_of_node, type_error};
+use super::{Planner, Relation, Typed, expression::start_of, size_of_node, tokens::TokenUse, type_error};
 use crate::{
     Datum, Function, Interval, SqlError, SqlType,
     cast::cast_to_column,
@@ -133,7 +133,7 @@ impl<'a> Planner<'a> {
 
     fn binary_by_symbol(&mut self, symbol: &str, left: Typed, right: Typed) -> Result<Typed> {
         if let Some(op) = comparison_of(symbol) {
-            return Ok(Typed::boolean(Expr::Compare(op, self.comparison_operands(left, right)?)));
+            return Ok(Typed::boolean(self.comparison(op, left, right)?));
         }
 
         let plain = symbol.trim_start_matches('!');
@@ -178,6 +178,10 @@ impl<'a> Planner<'a> {
             }
         }
 
+        let mut operands = [left, right];
+        self.align_tokens(&mut operands, TokenUse::Equality)?;
+
+        let [left, right] = operands;
         let left = self.adopt_type(left, right.sql_type)?;
         let right = self.adopt_type(right, left.sql_type)?;
         let common = self.comparison_type(left.sql_type, right.sql_type)?;
@@ -275,8 +279,8 @@ impl<'a> Planner<'a> {
         let high = self.expr(high)?;
 
         let value_copy = self.copy(&value)?;
-        let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
-        let to = Expr::Compare(CompareOp::LessOrEqual, self.comparison_operands(value_copy, high)?);
+        let from = self.comparison(CompareOp::GreaterOrEqual, value, low)?;
+        let to = self.comparison(CompareOp::LessOrEqual, value_copy, high)?;
         Ok(Expr::And(vec![from, to]))
     }
 
@@ -305,7 +309,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans `all[0] IN (all[1], …)`, converting all operands to their common type.
-    pub(super) fn membership(&mut self, all: Vec<Typed>) -> Result<Expr> {
+    pub(super) fn membership(&mut self, mut all: Vec<Typed>) -> Result<Expr> {
+        self.align_tokens(&mut all, TokenUse::Equality)?;
         let (mut list, _) = self.unify(all, "compare")?;
         let value = list.remove(0);
         let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };
@@ -362,6 +367,12 @@ impl<'a> Planner<'a> {
         };
 
         let value = self.expr(value)?;
+        let (value, array) = if self.is_token(&value) || self.is_token(&array) {
+            (self.as_token(value, TokenUse::Equality)?, self.as_token(array, TokenUse::Elements)?)
+        } else {
+            (value, array)
+        };
+
         let array = self.adopt_type(array, value.sql_type.array())?;
         let element = match array.sql_type {
             SqlType::Unknown => SqlType::Unknown,
@@ -438,6 +449,9 @@ impl<'a> Planner<'a> {
         let (name, rest) = type_text.split_once('(').unwrap_or((&type_text, ")"));
         let (sizes, rest) = rest.split_once(')').unwrap_or_default();
         let name = format!("{name}{rest}");
+        if name == "token" {
+            return self.as_token(operand, TokenUse::Cast);
+        }
 
         if let Some(function) =
             self.context.extension.and_then(|extension| extension.cast(operand.sql_type, &name))

@@ -287,7 +287,15 @@ impl<'a> Planner<'a> {
             let sources = || operands.iter().filter_map(|operand| operand.fields.get(column));
             let sql_type = self.common_type(sources().map(|source| source.sql_type), "combine")?;
             let is_integral = sources().all(|source| source.typed().has_only_integers());
-            fields.push(Field { is_integral, ..Field::new(first.name.clone(), self.slot(), sql_type) });
+
+            // A union can add a label to a column of tokens. The other operations compare their inputs.
+            let is_mixed = op == SetOperator::Union && sources().any(|source| source.token_type().is_none());
+            let declared = sources().find_map(Field::token_type).filter(|_| !is_mixed);
+            fields.push(Field {
+                declared,
+                is_integral,
+                ..Field::new(first.name.clone(), self.slot(), sql_type)
+            });
         }
 
         let inputs =
@@ -333,6 +341,10 @@ impl<'a> Planner<'a> {
                 && let constant @ (Expr::Literal(_) | Expr::Slot(_)) = &computed[index].1
             {
                 value.expr = constant.clone();
+            }
+
+            if to.token_type().is_some() {
+                value = self.as_token(value, super::tokens::TokenUse::Equality)?;
             }
 
             Ok((to.slot, self.coerce(value, to.sql_type, Coercion::Implicit)?))
@@ -399,7 +411,10 @@ impl<'a> Planner<'a> {
             } else {
                 resolve_unknown(field.sql_type)
             };
-            fields.push(Field::new(field.name.clone(), self.slot(), sql_type));
+            fields.push(Field {
+                declared: field.token_type(),
+                ..Field::new(field.name.clone(), self.slot(), sql_type)
+            });
         }
 
         let round = WorkTable { slot: self.slot(), cache: self.cache() };

@@ -8,14 +8,14 @@ use crate::{
 use sqlparser::ast::Ident;
 use tollgate_schema::catalog::Catalog;
 
-/// Implements [`Prepared::new`](crate::embedded::Prepared::new).
+/// Implements [`Prepared::new`](crate::embedded::Prepared::new). Returns one parameter for each variable.
 pub(crate) fn plan_embedded(
     text: &str,
     variables: &[Variable],
     targets: &[SqlType],
     catalog: &Catalog,
     budget: &PlanBudget,
-) -> Result<Statement> {
+) -> Result<(Statement, Vec<Parameter>)> {
     let conventions = Conventions::PostgreSql;
     let script = Script::parse_as(text, conventions, budget)?;
     let script = script.ok_or_else(|| SqlError::syntax("a procedure cannot change the schema"))?;
@@ -23,14 +23,16 @@ pub(crate) fn plan_embedded(
         return Err(SqlError::syntax("? is not a parameter in PL/pgSQL; use the parameter's name"));
     }
 
-    let parameters =
-        variables.iter().map(|variable| Parameter { sql_type: variable.sql_type, column: None }).collect();
+    let parameter =
+        |&Variable { sql_type, token_role, .. }: &Variable| Parameter { sql_type, token_role, column: None };
+    let parameters = variables.iter().map(parameter).collect();
     let frame = Frame { slots: variables.len(), caches: 0 };
     let context = PlanContext { conventions, ..PlanContext::new(catalog) };
     let syntax = &script.statements[0];
     let state = State { parameters, frame, budget: budget.clone(), ..State::default() };
     let mut planner = Planner { variables, insert_types: targets.to_vec(), ..Planner::new(&context, state) };
-    script.with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
+    let statement = script.with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))?;
+    Ok((statement, planner.state.parameters))
 }
 
 impl Planner<'_> {

@@ -10,6 +10,7 @@ use crate::{
     query_syntax::window_options,
 };
 use sqlparser::ast;
+use tollgate_schema::token::TOKEN;
 
 fn windowing_error(message: &str) -> SqlError {
     SqlError::syntax(message).with_state("42P20")
@@ -31,11 +32,14 @@ impl<'a> Planner<'a> {
             if aggregate.is_distinct {
                 return Err(SqlError::unsupported("DISTINCT in a window function"));
             }
-            (WindowFunction::Aggregate(aggregate), Vec::new(), Typed { declared: None, ..result })
+            let declared = result.declared.filter(|declared| *declared == TOKEN);
+            (WindowFunction::Aggregate(aggregate), Vec::new(), Typed { declared, ..result })
         } else if is_plain && call.filter.is_none() && call.within_group.is_empty() {
             let operands = self.exprs(arguments(&list.args)?)?;
+            let declared =
+                operands.first().and_then(|value| value.declared).filter(|declared| *declared == TOKEN);
             let (function, arguments, sql_type) = self.window_function(name, operands)?;
-            (function, arguments, Typed::new(Expr::NULL, sql_type))
+            (function, arguments, Typed { declared, ..Typed::new(Expr::NULL, sql_type) })
         } else {
             return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
         };

@@ -3,7 +3,7 @@
 
 mod clauses;
 
-use super::{Planner, Relation, Typed, expression::start_of, split_name};
+use super::{Planner, Relation, Typed, expression::start_of, split_name, tokens::TokenUse};
 use crate::{
     Constraint, Datum, ErrorKind, SqlError, SqlType, Verb, Write,
     error::Result,
@@ -272,11 +272,26 @@ impl<'a> Planner<'a> {
             check_count(table, targets, fields.len())?;
         }
 
-        let values = fields
-            .iter()
-            .zip(targets)
-            .map(|(field, column)| self.assigned(field.typed(), table, &table.columns[*column]));
-        Ok((node, values.collect::<Result<_>>()?))
+        let values = fields.iter().zip(targets).map(|(field, column)| {
+            let column = &table.columns[*column];
+            let mut value = field.typed();
+            // A selected parameter or literal becomes a token as it does in VALUES.
+            if column.is_token()
+                && let Node::Project { computed, .. } = &node
+                && let Some((_, constant)) = computed.iter().find(|(slot, _)| *slot == field.slot)
+                && match constant {
+                    Expr::Slot(slot) => *slot < self.state.parameters.len(),
+                    other => matches!(other, Expr::Literal(_)),
+                }
+            {
+                value.expr = constant.clone();
+            }
+
+            self.assigned(value, table, column)
+        });
+
+        let values = values.collect::<Result<_>>()?;
+        Ok((node, values))
     }
 
     /// Plans the value assigned to a column, which may be the keyword DEFAULT.
@@ -296,11 +311,16 @@ impl<'a> Planner<'a> {
     /// Coerces a value to its column's type. For an integer column, computed values are truncated, but a
     /// literal with a fraction is an error.
     fn assigned(&mut self, typed: Typed, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
-        let from = typed.sql_type;
         let in_column =
             |error: SqlError| SqlError { message: format!("{}: {}", column.name, error.message), ..error };
         self.name_parameter(&typed, &column.name);
 
+        let typed = if column.is_token() {
+            self.as_token(typed, TokenUse::Assignment).map_err(in_column)?
+        } else {
+            typed
+        };
+        let from = typed.sql_type;
         let is_cast = self.is_postgresql()
             || from == SqlType::Unknown
             || from > SqlType::BigInt && from.is_number() && !matches!(typed.expr, Expr::Literal(_));

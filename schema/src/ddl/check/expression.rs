@@ -3,13 +3,14 @@
 use super::{
     super::{
         DdlError, DdlErrorKind, Position, Result,
-        statement::{ColumnRef, Expr, ExprKind, Literal},
+        statement::{ColumnRef, Expr, ExprKind, Literal, LiteralKind},
     },
     columns, find_column,
 };
 use crate::{
     catalog::{CompareOp, TableDef},
     expression::{Condition, DatePart, Expression, Function},
+    token::is_token,
     types::{Type, VALUE_BYTES_MAX},
     value::{Value, convert},
 };
@@ -126,6 +127,7 @@ impl Source<'_> {
         let all = |list: &[Expr]| list.iter().map(|expr| self.condition(expr)).collect::<Result<Vec<_>, _>>();
         Ok(match &expr.kind {
             ExprKind::Compare { op, operands } => {
+                self.check_tokens(operands)?;
                 let mut sides = [self.value(&operands[0])?, self.value(&operands[1])?];
                 check_comparable(&mut sides)?;
                 let [left, right] = sides.map(|side| side.expression);
@@ -142,6 +144,27 @@ impl Source<'_> {
                 _ => return Err(DdlErrorKind::Syntax.at(expr.at, "expected a condition, found a value")),
             },
         })
+    }
+
+    /// Rejects a comparison of a token with anything else, which could never be equal.
+    pub(super) fn check_tokens(&self, [left, right]: &[Expr; 2]) -> Result<()> {
+        let is_token_column = |expr: &Expr| match &expr.kind {
+            ExprKind::Column(reference) => {
+                self.column(reference).is_ok_and(|column| self.table.columns[column].is_token())
+            }
+            _ => false,
+        };
+
+        for (column, other) in [(left, right), (right, left)] {
+            let is_token = is_token_column(other)
+                || matches!(&other.kind, ExprKind::Literal(LiteralKind::Text(text)) if is_token(text));
+            if is_token_column(column) && !is_token {
+                let message = "a TOKEN column can be compared only with a token; get one from /api/v1/tokens";
+                return Err(DdlError::at(other.at, message));
+            }
+        }
+
+        Ok(())
     }
 
     fn number(&self, expr: &Expr) -> Result<Typed> {

@@ -243,7 +243,8 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the right operand if it is a literal that converts to the left operand's type.
-    fn literal(&self, [left, right]: &[Expr; 2]) -> Result<Option<Value>> {
+    fn literal(&self, operands @ [left, right]: &[Expr; 2]) -> Result<Option<Value>> {
+        self.source.check_tokens(operands)?;
         let ExprKind::Literal(kind) = &right.kind else { return Ok(None) };
         let Some(value_type) = self.source.value(left)?.value_type else { return Ok(None) };
         Ok(columns::typed_literal(&Literal { kind: kind.clone(), at: right.at }, value_type).ok())

@@ -17,6 +17,9 @@ use crate::{
 
 /// Parses the type of a column. The prefix `pg_catalog.` selects PostgreSQL's meaning in either dialect.
 pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType> {
+    if tokens.accept("TOKEN") {
+        return Ok(crate::token::TOKEN);
+    }
     if !tokens.accept_schema("pg_catalog") && !tokens.is_postgresql() {
         return columns::column_type(tokens).map(DeclaredType::from);
     }

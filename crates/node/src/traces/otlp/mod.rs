@@ -132,7 +132,7 @@ fn resource(config: &Config, variables: Variables<'_>) -> Resource {
 fn span_data(span: Span) -> SpanData {
     let time = |micros: i64| UNIX_EPOCH + Duration::from_micros(micros.max(0).unsigned_abs());
     let attributes = span.attributes.into_iter().map(|(key, value)| match value {
-        Attribute::Text(text) => KeyValue::new(key, text),
+        Attribute::Text(text) => KeyValue::new(key, tollgate_schema::redact::text(&text).into_owned()),
         Attribute::Number(number) => KeyValue::new(key, number),
     });
     let span_id = RandomIdGenerator::default().new_span_id();

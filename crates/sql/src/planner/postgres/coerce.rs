@@ -4,7 +4,7 @@ use crate::{
     Function, SqlError, SqlType,
     error::Result,
     expression::Expr,
-    planner::{Planner, Typed, expression::fold_constants},
+    planner::{Planner, Typed, expression::fold_constants, tokens::TokenUse},
     postgres::{self, Coercion, Modifier},
 };
 use sqlparser::ast::Expr as E;
@@ -93,6 +93,10 @@ impl<'a> Planner<'a> {
 
     pub(super) fn cast_to_name(&mut self, operand: Typed, type_name: &str) -> Result<Typed> {
         self.spend(type_name.len())?;
+        if type_name.eq_ignore_ascii_case("token") {
+            return self.as_token(operand, TokenUse::Cast);
+        }
+
         match postgres::parse_type(type_name) {
             Ok((SqlType::Text, Some(_))) if operand.sql_type.is_number() => {
                 Err(SqlError::unsupported("a cast from a number to \"char\""))

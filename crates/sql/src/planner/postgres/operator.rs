@@ -47,7 +47,7 @@ impl<'a> Planner<'a> {
     /// Compares two values or rows.
     fn compare(&mut self, op: CompareOp, mut left: Vec<Typed>, mut right: Vec<Typed>) -> Result<Expr> {
         match (left.len(), right.len()) {
-            (1, 1) => Ok(Expr::Compare(op, self.comparison_operands(left.remove(0), right.remove(0))?)),
+            (1, 1) => self.comparison(op, left.remove(0), right.remove(0)),
             _ => self.compare_rows(op, left, right),
         }
     }
