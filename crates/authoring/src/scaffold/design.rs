@@ -11,7 +11,6 @@ use tollgate_schema::types::{TEXT, Type};
 /// The start of a relative time column in Unix seconds: 2000-01-01.
 const ORIGIN_SECONDS: i64 = 946_684_800;
 
-const CARD_NUMBERS: &str = "pan cc_num cc_number card_num card_number card_no";
 const PERSONAL: &str = "email phone address street ip iban dob birth ssn first_name last_name full_name \
     customer_name card_name cardholder";
 
@@ -21,6 +20,8 @@ pub(super) struct Column {
     pub(super) column_type: Type,
     pub(super) is_required: bool,
     pub(super) is_personal: bool,
+    /// Whether the type is `TOKEN`, in which case `column_type` is that of the numbers.
+    pub(super) is_token: bool,
     /// The field that callers send instead, if the column is parsed from a string.
     pub(super) text_field: Option<String>,
     /// The entry in `[import.columns]`.
@@ -37,6 +38,7 @@ impl Column {
             column_type,
             is_required: false,
             is_personal: false,
+            is_token: false,
             text_field: None,
             header,
             input: None,
@@ -60,6 +62,8 @@ pub(super) struct Design {
     /// The name of the column with the currency of each amount.
     pub(super) currency_column: Option<String>,
     others: Vec<Column>,
+    /// The fields that are accepted but never stored.
+    pub(super) discarded: Vec<Column>,
     pub(super) names: Names,
     pub(super) warnings: Vec<String>,
 }
@@ -93,6 +97,8 @@ impl Design {
         let entities: Vec<_> = roles.entities.iter().map(|index| builder.entity(*index, &id.name)).collect();
         let amount = roles.amount.map(|index| builder.amount(index));
         let currency_column = roles.currency_column.map(|index| builder.source(index, TEXT));
+        let discarded: Vec<_> =
+            (0..file.columns.len()).filter_map(|index| builder.discarded(index)).collect();
         let others: Vec<_> = (0..file.columns.len()).filter_map(|index| builder.other(index)).collect();
 
         let Builder { names, mut warnings, .. } = builder;
@@ -104,7 +110,19 @@ impl Design {
             warnings.push(format!("without an entity, rules cannot read earlier events; {remedy}"));
         }
 
-        Design { file, roles, id, time, entities, amount, currency_column, others, names, warnings }
+        Design {
+            file,
+            roles,
+            id,
+            time,
+            entities,
+            amount,
+            currency_column,
+            others,
+            discarded,
+            names,
+            warnings,
+        }
     }
 
     /// Returns the columns in table order, without those for the decision and the label.
@@ -123,18 +141,32 @@ impl Builder<'_> {
 
         let unnamed = format!("column_{}", index + 1);
         let name = self.names.add(if profile.name.is_empty() { &unnamed } else { &profile.name });
-        let is_card_number = profile.is_named(CARD_NUMBERS) && profile.bytes_max >= 13;
-        if is_card_number {
-            self.warnings.push(format!(
-                "{name} appears to hold card numbers; before deploying, add tokens = [\"{name}\"] to [event]"
-            ));
-        }
-
-        let is_personal = is_card_number
+        let is_token = profile.holds_card_numbers();
+        let is_personal = is_token
             || profile.is_named(PERSONAL) && !profile.is_named("country domain")
             || ["name", "first", "last"].contains(&name.as_str());
-        let column_type = if is_card_number { TEXT } else { profile.value_type() };
-        Some(Column { is_personal, ..Column::new(name, column_type, Some(&profile.header)) })
+
+        let input = if is_token { card_normalizer(profile, &name) } else { None };
+        Some(Column {
+            is_personal,
+            is_token,
+            input,
+            ..Column::new(name, profile.value_type(), Some(&profile.header))
+        })
+    }
+
+    /// Takes a column that must not be stored.
+    fn discarded(&mut self, index: usize) -> Option<Column> {
+        let profile = &self.file.columns[index];
+        let column = self.columns[index].take_if(|_| profile.holds_authentication_data())?;
+        self.warnings.push(format!(
+            "{} holds security codes, PINs or track data, which must not be stored; the policy discards it",
+            profile.header
+        ));
+
+        // A numeric field accepts both numbers and strings in JSON.
+        let is_numeric = profile.present > 0 && profile.numbers == profile.present && profile.bytes_max <= 12;
+        Some(Column { column_type: if is_numeric { profile.number_type(false) } else { TEXT }, ..column })
     }
 
     fn take(&mut self, index: usize, column_type: Type) -> Column {
@@ -146,7 +178,22 @@ impl Builder<'_> {
             self.warnings.push(format!("{header} is not a valid {name} in {rows}, which will be rejected"));
         }
 
-        Column { column_type, ..self.columns[index].take().expect("a column has only one role") }
+        let column = self.columns[index].take().expect("a column has only one role");
+        let name = &column.name;
+        if column.is_token && column_type != TEXT {
+            return Column { column_type, is_token: false, input: None, ..column };
+        } else if column.is_token {
+            self.warnings.push(format!(
+                "{name} holds card numbers, so it is stored as a TOKEN; the server needs a token key"
+            ));
+        } else if profile.card_mentions > 0 && profile.numbers == 0 {
+            self.warnings.push(format!(
+                "{name} contains a card number in {}; remove the column, or the number will be stored",
+                counted(profile.card_mentions, "row")
+            ));
+        }
+
+        Column { column_type, ..column }
     }
 
     /// Changes the type of a column from which another is computed, and returns its name.
@@ -182,12 +229,13 @@ impl Builder<'_> {
         // The partitioning column cannot be NULL, and a shared default would merge unrelated histories.
         let missing = self.file.rows - profile.present;
         let needs_fallback = is_first && missing * 100 > self.file.rows;
-        let is_text = needs_fallback || profile.is_named(CARD_NUMBERS);
-        let mut key = self.take(index, if is_text { TEXT } else { profile.key_type() });
+        let mut key = self.take(index, if needs_fallback { TEXT } else { profile.key_type() });
         key.is_required = is_first;
 
         let name = &key.name;
-        key.input = if key.column_type == TEXT { normalizer(profile, name) } else { None };
+        if key.column_type == TEXT && !key.is_token {
+            key.input = normalizer(profile, name);
+        }
         if needs_fallback {
             let value = key.input.as_ref().unwrap_or(name);
             key.input = Some(format!("coalesce({value}, join_key(\"unknown\", {id}))"));
@@ -242,6 +290,18 @@ impl Builder<'_> {
 
         (!profile.is_row_index()).then(|| self.take(index, column_type))
     }
+}
+
+/// Returns an expression that makes every value of a column of card numbers valid for a `TOKEN`.
+fn card_normalizer(profile: &Profile, name: &str) -> Option<String> {
+    if profile.untokenizable == 0 {
+        return normalizer(profile, name).filter(|_| profile.is_mostly(profile.float_integers));
+    }
+
+    // A composite key can contain any characters.
+    Some(format!(
+        "coalesce({name}.extract(\"^([0-9][0-9A-Za-z +./()-]{{0,35}})$\"), join_key(\"other\", {name}))"
+    ))
 }
 
 /// Returns an expression that merges the spellings of an entity key.

@@ -18,7 +18,7 @@ use design::Design;
 use serde::{Deserialize, Serialize};
 use tollgate_cel::format_duration;
 use tollgate_registry::{Registry, registry::check_pack};
-use tollgate_schema::{catalog::PackDef, types::Type};
+use tollgate_schema::{catalog::PackDef, redact, types::Type};
 use utoipa::ToSchema;
 
 /// A function that returns the text of a column, or `None` for NULL.
@@ -108,7 +108,7 @@ pub struct ColumnProfile {
     pub sql_type: String,
     /// The number of rows without a value.
     pub missing: u64,
-    /// The distinct values, or null if there are more than 64.
+    /// The distinct values, or null if there are more than 64 or they are card data.
     pub values: Option<Vec<String>>,
     /// The formats that fit, if the values are timestamps that need one.
     pub time_formats: Vec<String>,
@@ -123,7 +123,10 @@ impl FileProfile {
                 header: column.header.clone(),
                 sql_type: design::type_name(column.value_type()),
                 missing: self.rows - column.present,
-                values: column.categories().map(|values| values.iter().cloned().collect()),
+                values: column
+                    .categories()
+                    .filter(|_| !column.holds_card_numbers() && !column.holds_authentication_data())
+                    .map(|values| values.iter().map(|value| redact::text(value).into_owned()).collect()),
                 time_formats: column.best_formats().map(String::from).collect(),
             })
             .collect::<Vec<_>>()

@@ -11,6 +11,8 @@ use tollgate_analysis::{
     times::{parse_time, parse_with},
 };
 use tollgate_schema::{
+    redact,
+    token::TOKEN_BYTES,
     types::{TEXT, Type},
     value::{Decimal, parse_boolean, parse_uuid},
 };
@@ -22,6 +24,15 @@ const CATEGORIES_MAX: usize = 64;
 
 /// Words that indicate money, the most likely name of an event's amount first.
 pub(super) const MONEY: &str = "amount amt cents total price value sum betrag montant importe monto valor";
+
+const CARD_NUMBERS: &str = "pan cc_num cc_number card_num card_number card_no cardnumber cardno ccnum \
+    primary_account_number";
+const SECURITY_CODES: &str =
+    "cvv cvc csc cvn cav security_code card_code verification_code verification_value pin";
+/// Words that indicate something about a security code rather than the code itself.
+const CODE_PROPERTIES: &str = "result response match check status present provided entered tries attempts id";
+const TRACKS: [&str; 8] =
+    ["track1", "track2", "track_1", "track_2", "track1_data", "track2_data", "track_data", "magstripe"];
 
 /// The statistics of all columns of a file.
 pub struct FileProfile {
@@ -60,6 +71,15 @@ pub(super) struct Profile {
     pub(super) has_negative: bool,
     /// Numbers that are large enough to be Unix times.
     pub(super) epochs: u64,
+    /// Valid card numbers, and any numbers of their length.
+    card_numbers: u64,
+    long_numbers: u64,
+    /// Values in which a card number is followed by the separator of a magnetic stripe.
+    tracks: u64,
+    /// Other values that contain a card number.
+    pub(super) card_mentions: u64,
+    /// Values that a `TOKEN` column would reject.
+    pub(super) untokenizable: u64,
     sample: BTreeSet<u64>,
     values: BTreeSet<String>,
 }
@@ -141,6 +161,7 @@ impl Profile {
             self.values.insert(text.to_owned());
         }
 
+        self.add_card_data(text);
         self.add_formatted_time(text);
         self.booleans += u64::from(parse_boolean(text).is_some());
         let number = number(text);
@@ -178,6 +199,46 @@ impl Profile {
 
         let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         self.fraction_digits_max = self.fraction_digits_max.max(digits);
+    }
+
+    fn add_card_data(&mut self, text: &str) {
+        let is_separator = |byte: u8| b" +-./()".contains(&byte);
+        let is_tokenizable = text.len() <= TOKEN_BYTES
+            && text.bytes().any(|byte| byte.is_ascii_alphanumeric())
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || is_separator(byte));
+        self.untokenizable += u64::from(!is_tokenizable);
+
+        let text = text.strip_suffix(".0").unwrap_or(text);
+        let is_digits = text.bytes().all(|byte| byte.is_ascii_digit() || is_separator(byte));
+        self.long_numbers += u64::from(is_digits && text.bytes().filter(u8::is_ascii_digit).count() >= 12);
+
+        let Some(number) = redact::card_numbers(text.as_bytes()).next() else { return };
+        match text.as_bytes().get(number.end) {
+            None if number.start == 0 => self.card_numbers += 1,
+            Some(b'=' | b'^' | b'D') if number.start <= 2 => self.tracks += 1,
+            _ => self.card_mentions += 1,
+        }
+    }
+
+    /// Returns whether the values or the name indicate card numbers. A tenth of all IDs pass the Luhn check.
+    pub(super) fn holds_card_numbers(&self) -> bool {
+        let is_named = self.is_named(CARD_NUMBERS) && (self.long_numbers > 0 || self.present == 0);
+        let is_common = self.card_numbers * 2 > self.long_numbers && self.card_numbers * 20 > self.present;
+        (is_named || is_common) && !self.holds_authentication_data()
+    }
+
+    /// Returns whether these are security codes, PINs or track data, which PCI DSS forbids storing.
+    pub(super) fn holds_authentication_data(&self) -> bool {
+        // In India, a PIN code is a postal code of six digits.
+        let is_postal = self.is_named("pin_code") && self.bytes_max >= 6;
+        let has_codes = self.present == 0 || self.bytes_max >= 3 && self.is_mostly(self.numbers);
+        let is_code =
+            self.is_named(SECURITY_CODES) && !self.is_named(CODE_PROPERTIES) && has_codes && !is_postal;
+
+        is_code
+            || self.is_named("pin_block pinblock")
+            || self.tracks > 0
+            || TRACKS.contains(&self.name.as_str())
     }
 
     /// Selects candidate formats from the first values, and counts the values that match each.
@@ -288,6 +349,7 @@ impl Profile {
         };
 
         match self.declared {
+            _ if self.holds_card_numbers() => TEXT,
             Some(known @ (Type::Boolean | Type::Uuid | Type::Timestamp | Type::Float | Type::Decimal)) => {
                 known
             }

@@ -71,10 +71,11 @@ fn write_schema(out: &mut String, table: &str, design: &Design) -> fmt::Result {
     writeln!(out, "CREATE TABLE {table} (")?;
 
     let width = design.columns().map(|column| column.name.len()).fold("action".len(), usize::max);
-    for Column { name, column_type, is_required, is_personal, .. } in design.columns() {
+    for Column { name, column_type, is_required, is_personal, is_token, .. } in design.columns() {
         let required = if *is_required { " NOT NULL" } else { "" };
         let personal = if *is_personal { " PERSONAL" } else { "" };
-        writeln!(out, "  {name:width$}  {}{required}{personal},", type_name(*column_type))?;
+        let declared = if *is_token { "TOKEN".to_owned() } else { type_name(*column_type) };
+        writeln!(out, "  {name:width$}  {declared}{required}{personal},")?;
     }
 
     writeln!(out, "  -- Tollgate writes the decision and the label.")?;
@@ -117,9 +118,17 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         writeln!(out, "minor_units = {}", design.roles.has_minor_units)?;
     }
 
+    if !design.discarded.is_empty() {
+        let names = Vec::from_iter(design.discarded.iter().map(|field| field.name.clone()));
+        writeln!(out, "optional_fields = {}", quoted_list(&names))?;
+    }
+
     let fields =
         design.columns().filter_map(|column| Some(format!("{} = \"TEXT\"", column.text_field.as_ref()?)));
-    write_table(out, "[event.fields]", fields)?;
+    let discarded = design.discarded.iter().map(|Column { name, column_type, .. }| {
+        format!("{name} = \"{}\"  # accepted, but never stored", type_name(*column_type))
+    });
+    write_table(out, "[event.fields]", fields.chain(discarded))?;
 
     let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
     let inputs = design.columns().filter_map(|Column { name, input, .. }| {
@@ -159,7 +168,7 @@ fn write_import(out: &mut String, design: &Design) -> fmt::Result {
         settings,
     )?;
 
-    let renamed = design.columns().filter_map(|column| {
+    let renamed = design.columns().chain(&design.discarded).filter_map(|column| {
         let header = column.header.as_ref().filter(|header| *header != column.field())?;
         Some(format!("{} = {}", column.field(), quoted(header)))
     });
@@ -243,7 +252,7 @@ fn test_key(column: &Column, number: usize) -> String {
     match column.column_type {
         Type::BigInt => number.to_string(),
         Type::Uuid => format!("\"00000000-0000-4000-8000-{number:012}\""),
-        // Digits remain valid if the column is tokenized later.
+        // A TOKEN column accepts digits.
         _ if column.is_personal => format!("\"{number:016}\""),
         _ => format!("\"test-{number}\""),
     }

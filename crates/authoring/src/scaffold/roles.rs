@@ -72,6 +72,10 @@ impl Candidates<'_> {
         };
 
         ensure!(!self.columns[index].header.is_empty(), "{option}: give the column a name in the header");
+        ensure!(
+            !self.columns[index].holds_authentication_data(),
+            "{option}: {name} holds security codes, PINs or track data, which are discarded; use another"
+        );
         ensure!(!self.taken.contains(&index), "{option}: {name} already has a role; use another column");
 
         self.taken.push(index);
@@ -88,7 +92,8 @@ impl Candidates<'_> {
             .columns
             .iter()
             .enumerate()
-            .filter(|(index, column)| !self.taken.contains(index) && !column.header.is_empty());
+            .filter(|(index, column)| !self.taken.contains(index) && !column.header.is_empty())
+            .filter(|(_, column)| !column.holds_authentication_data());
         let (_, index) = free.filter_map(|(index, column)| Some((rank(column)?, index))).min()?;
         self.taken.push(index);
         Some(index)
@@ -152,7 +157,10 @@ impl Roles {
         }));
         let id = id.or(free.guess(options.id.is_some(), |column| {
             let rank = column.rank(&format!("{EVENTS} id uuid"))?;
-            let is_id = column.is_unique() && !is_sparse(column) && is_key(column, EVENTS);
+            let is_id = column.is_unique()
+                && !is_sparse(column)
+                && is_key(column, EVENTS)
+                && !column.holds_card_numbers();
             is_id.then_some((column.name != "id", rank))
         }));
         if options.entities.is_none() {
@@ -213,7 +221,7 @@ impl Roles {
     }
 }
 
-/// Guesses a payer, a payee and a device, or else any repeating ID.
+/// Guesses a payer, a payee and a device, or else a column of card numbers or any repeating ID.
 fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
     let mut entities = Vec::new();
     for words in [PAYERS, PAYEES, "device"] {
@@ -225,6 +233,8 @@ fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> boo
             Some((is_sparse(column), column.is_named(PAYEES), column.rank(words)?, key_rank))
         }));
     }
+
+    entities.extend(free.guess(!entities.is_empty(), |column| column.holds_card_numbers().then_some(())));
 
     let is_found = !entities.is_empty();
     entities.extend(free.guess(is_found, |column| {
