@@ -2,6 +2,7 @@
 //! hostile input.
 
 mod assessment;
+mod card_numbers;
 mod cards;
 mod deployment;
 mod erasure;
