@@ -231,9 +231,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
     programs::run(command.arg(server.kafka.to_string()).arg("produce").arg(registry.http.to_string()));
 
     for format in FORMATS {
-        for (table, condition) in
-            [("rows", "pan IS NULL"), ("events", "tagged = 1 AND pan <> '4111111111111111'")]
-        {
+        for (table, condition) in [("rows", "pan IS NULL"), ("events", "tagged = 1 AND pan LIKE 'tok_%'")] {
             let query = format!(
                 "SELECT id FROM {format}_{table} WHERE at = '2026-03-02 10:00:00.25' AND amount = 12.5 \
                  AND device_os = 'linux' AND {condition}"

@@ -385,9 +385,9 @@ fn tokenizing_through_list_requires_personal_permission() {
     assert_eq!(change("admin", "4111111111111111"), [200; 2]);
 
     // A query could otherwise try every number.
-    add_user(&server, "analyst", &["sqlread"]);
+    add_user_with(&server, "reader", &["SQLREAD"]);
     let query = "SELECT count(*) FROM pays WHERE card = '4111111111111111'";
-    assert!(postgres(&server, "analyst").query(query).contains("requires the PERSONAL permission"));
+    assert!(postgres(&server, "reader").query(query).contains("requires the PERSONAL permission"));
 }
 
 #[test]

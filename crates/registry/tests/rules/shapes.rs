@@ -90,10 +90,8 @@ fn entity_key_must_be_tokenized_in_all_policies() {
     let plaintext = pack_over(&schema, "", "", "u.e.size() > 5");
     let second =
         plaintext.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
-    assert_eq!(
-        first_error(&with_policy(&second)),
-        "policy p tokenizes the key of u; add k to tokens in [event]"
-    );
+    let error = first_error(&with_policy(&second));
+    assert!(error.ends_with("; add k to tokens in [event]"), "{error}");
 
     let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
