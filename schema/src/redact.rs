@@ -5,7 +5,7 @@
 //! become `*`, as PCI DSS 4.0 requirement 3.4.1 permits. The length is unchanged, so redaction is also safe
 //! in binary encodings.
 
-use crate::catalog::TableDef;
+use crate::{catalog::TableDef, types::Type};
 use std::{borrow::Cow, ops::Range};
 
 const DIGITS_MIN: usize = 13;
@@ -81,7 +81,11 @@ impl TableDef {
     pub fn free_text_columns(&self) -> impl Iterator<Item = usize> {
         let is_system = self.is_internal() && self.derived_from().is_none();
         let is_free_text = move |position: &usize| {
-            is_system && FREE_TEXT_COLUMNS.contains(&self.columns[*position].name.as_str())
+            // A binary column with such a name, like the body of a decision, holds encoded data.
+            let column = &self.columns[*position];
+            is_system
+                && matches!(column.column_type, Type::Varchar { .. })
+                && FREE_TEXT_COLUMNS.contains(&column.name.as_str())
         };
         (0..self.columns.len()).filter(is_free_text)
     }
@@ -165,7 +169,7 @@ fn is_valid(digits: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ddl, types::Type};
+    use crate::ddl;
 
     #[test]
     fn card_numbers_keep_their_length_and_last_four_digits() {
