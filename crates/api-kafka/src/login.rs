@@ -126,7 +126,6 @@ impl Session {
 
         let security = &self.broker.context.security;
         let origin = self.caller.origin;
-        let began = clock::now();
         let (step, outcome) = security.sasl_step(exchange, &request.auth_bytes.0, origin);
         match step {
             Step::Continue(bytes) => {
@@ -140,7 +139,7 @@ impl Session {
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }
             }
             Step::Refused { reason, bytes } => {
-                self.broker.recent_failures.record(self.slot.peer.ip(), began);
+                self.broker.recent_failures.record(self.slot.peer.ip(), clock::now());
                 let error = outcome.and_then(Result::err).unwrap_or_else(|| {
                     security.reject_login("", origin, "malformed or replayed SASL message");
                     LoginError::Credentials
@@ -154,7 +153,6 @@ impl Session {
                 };
 
                 self.slot.refuse(Reason::Login, &detail);
-                LoginError::delay(began).await;
                 SaslAuthenticateResponse {
                     error: ErrorCode::SaslAuthenticationFailed,
                     error_message: Some(format!("Authentication failed: {error}")),
