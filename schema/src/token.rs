@@ -125,7 +125,7 @@ mod tests {
         for text in [
             "CREATE TABLE t (card TOKEN DEFAULT '4111')",
             "CREATE TABLE t (card TOKEN); CREATE VIEW v AS SELECT COUNT(*) FROM t WHERE card = '4111'",
-            "CREATE TABLE t (card TOKEN); CREATE INDEX i ON t (card) WHERE '4111' <> card",
+            "CREATE TABLE t (card TOKEN); CREATE UNIQUE INDEX i ON t (card) WHERE '4111' <> card",
         ] {
             let message = ddl::parse(text).unwrap_err().message;
             assert!(message.contains("TOKEN") && !message.contains("4111"), "{text}: {message}");

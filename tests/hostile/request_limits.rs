@@ -1,7 +1,7 @@
 //! The limits that keep one request's SQL from delaying procedure calls, and `statement_timeout`.
 
 use super::under_attack_with;
-use crate::support::{Server, postgres::assert_like, postgres_client::PostgresClient};
+use crate::support::{Server, Settings, postgres::assert_like, postgres_client::PostgresClient};
 
 const SCHEMA: &str = "
     CREATE TABLE plain (k int PRIMARY KEY, email text);
@@ -18,7 +18,7 @@ const SLOW_EMAIL: &str = "repeat('a', 240) || n || '@b'";
 
 fn connect_with_schema(server: &Server) -> PostgresClient {
     let mut client = PostgresClient::connect(server.postgres);
-    assert!(!client.query(SCHEMA).contains("E "));
+    assert_like(&client.query(SCHEMA), "…C CREATE PROCEDURE; Z I");
     client
 }
 
@@ -50,7 +50,8 @@ fn slow_arguments_do_not_delay_other_calls() {
 
 #[test]
 fn constraints_count_toward_the_work_limit_of_a_write() {
-    let server = Server::start();
+    let server =
+        Server::with(&Settings { sections: "[procedures]\ntime_limit_ms = 0", ..Settings::default() });
     let mut client = connect_with_schema(&server);
     client.query("SET statement_timeout = 0");
 

@@ -20,8 +20,8 @@ const SCHEMA: &str = "
     CREATE TABLE pays (card VARCHAR(36) NOT NULL, id VARCHAR(20) NOT NULL, at TIMESTAMP NOT NULL,
         cents BIGINT NOT NULL);
     PARTITION TABLE pays ON COLUMN card; CREATE INDEX pays_of_card ON pays (card, at);
-    CREATE TABLE cards (card TOKEN NOT NULL, n INTEGER NOT NULL, PRIMARY KEY (card, n));
-    PARTITION TABLE cards ON COLUMN card;
+    CREATE TABLE accounts (card TOKEN NOT NULL, n INTEGER NOT NULL, PRIMARY KEY (card, n));
+    PARTITION TABLE accounts ON COLUMN card;
     CREATE TABLE plain (n INTEGER, word VARCHAR(20));";
 
 const POLICY: &str = "policy = 'pay'\nentities.holder = 'card'\nlists.stolen = 'card'\nhttp.path = '/pay'
@@ -71,32 +71,32 @@ impl Clients {
         checked(format!("{response:?}"))
     }
 
-    /// Inserts the rows 1 to 11 into `cards`, each in another way.
+    /// Inserts the rows 1 to 11 into `accounts`, each in another way.
     fn write_rows(&mut self) {
-        self.sql("INSERT INTO cards VALUES ('PAN', 1)", "C INSERT 0 1…");
-        self.sql("INSERT INTO cards SELECT '4111 1111' || ' 1111 1111', 2", "C INSERT 0 1…");
-        assert_like(&self.postgres.copy("cards FROM STDIN", &format!("{PAN}\t3\n")), "…C COPY 1…");
+        self.sql("INSERT INTO accounts VALUES ('PAN', 1)", "C INSERT 0 1…");
+        self.sql("INSERT INTO accounts SELECT '4111 1111' || ' 1111 1111', 2", "C INSERT 0 1…");
+        assert_like(&self.postgres.copy("accounts FROM STDIN", &format!("{PAN}\t3\n")), "…C COPY 1…");
 
-        self.postgres.send("P", "\0INSERT INTO cards VALUES ($1, 4)\0\0\0");
+        self.postgres.send("P", "\0INSERT INTO accounts VALUES ($1, 4)\0\0\0");
         self.postgres.send("B", format!("\0\0\0\0\0\x01\0\0\0\x10{PAN}\0\0"));
         self.postgres.execute("", 0);
         assert_like(&self.postgres.sync(), "…C INSERT 0 1…");
 
         self.post(
             "/api/v1/sql",
-            &json!({ "sql": "INSERT INTO cards VALUES (?, 5)", "parameters": [PAN] }),
+            &json!({ "sql": "INSERT INTO accounts VALUES (?, 5)", "parameters": [PAN] }),
             200,
         );
-        self.post("/api/v1/procedures/cards.insert", &json!({ "parameters": [PAN, 6] }), 200);
-        self.volt("CARDS.upsert", &[PAN.into(), Value::Integer(7)], true);
+        self.post("/api/v1/procedures/accounts.insert", &json!({ "parameters": [PAN, 6] }), 200);
+        self.volt("ACCOUNTS.upsert", &[PAN.into(), Value::Integer(7)], true);
 
-        self.sql("CREATE PROCEDURE add_card AS INSERT INTO cards VALUES (?, ?)", "C CREATE…");
+        self.sql("CREATE PROCEDURE add_card AS INSERT INTO accounts VALUES (?, ?)", "C CREATE…");
         self.volt("add_card", &[PAN.into(), Value::Integer(8)], true);
 
-        let head = "keep(p_card text, p_n int) PARTITION ON TABLE cards COLUMN card";
-        self.sql(&procedure(head, "BEGIN INSERT INTO cards SELECT p_card, p_n; END"), "C CREATE…");
+        let head = "keep(p_card text, p_n int) PARTITION ON TABLE accounts COLUMN card";
+        self.sql(&procedure(head, "BEGIN INSERT INTO accounts SELECT p_card, p_n; END"), "C CREATE…");
         self.sql("CALL keep('PAN', 9)", "C CALL…");
-        self.sql("CREATE TOPIC new_cards EXECUTE PROCEDURE cards.insert", "C CREATE…");
+        self.sql("CREATE TOPIC new_cards EXECUTE PROCEDURE accounts.insert", "C CREATE…");
         produce(&self.server, "new_cards", &[format!("{PAN},10")]);
 
         let mut rows = Vec::new();
@@ -104,7 +104,7 @@ impl Clients {
             row.put_str(PAN).put_i32(11);
         });
         let loaded = self.server.connect().call_with("@LoadMultipartitionTable", |parameters| {
-            parameters.put_str("cards").put_i8(0).put_table(&rows);
+            parameters.put_str("accounts").put_i8(0).put_table(&rows);
         });
         assert!(loaded.expect("a response").is_success());
     }
@@ -174,8 +174,8 @@ fn card_number_is_never_stored_logged_or_returned() {
     let token = tokens["tokens"][0].as_str().expect("a token");
 
     clients.write_rows();
-    clients.sql(&format!("SELECT count(*) FROM cards WHERE card = '{token}'"), "T; D 11; …");
-    assert!(clients.volt("CARDS.select", &[PAN.into(), Value::Integer(1)], true).contains(token));
+    clients.sql(&format!("SELECT count(*) FROM accounts WHERE card = '{token}'"), "T; D 11; …");
+    assert!(clients.volt("ACCOUNTS.select", &[PAN.into(), Value::Integer(1)], true).contains(token));
 
     clients.decide();
     clients.sql("SELECT count(*) FROM pays WHERE card = 'PAN'", "T; D 3; …");
@@ -199,7 +199,7 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
     let server = start();
     let postgres = PostgresClient::connect(server.postgres);
     let mut clients = Clients { server, postgres };
-    clients.sql("INSERT INTO cards VALUES ('PAN', 1); INSERT INTO plain VALUES (1, 'PAN')", "C INSERT…");
+    clients.sql("INSERT INTO accounts VALUES ('PAN', 1); INSERT INTO plain VALUES (1, 'PAN')", "C INSERT…");
 
     for condition in [
         "card = 'PAN'",
@@ -213,13 +213,13 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
         "coalesce(card, '') = 'PAN'",
         "CASE card WHEN 'PAN' THEN 1 END = 1",
         "card IN (SELECT word FROM plain)",
-        "'PAN' IN (SELECT card FROM cards UNION SELECT card FROM pays)",
-        "(SELECT max(card) FROM cards) = 'PAN'",
-        "EXISTS (SELECT 1 FROM (SELECT card AS alias FROM cards GROUP BY card) g WHERE alias = 'PAN')",
-        "EXISTS (SELECT card FROM cards INTERSECT SELECT word FROM plain)",
+        "'PAN' IN (SELECT card FROM accounts UNION SELECT card FROM pays)",
+        "(SELECT max(card) FROM accounts) = 'PAN'",
+        "EXISTS (SELECT 1 FROM (SELECT card AS alias FROM accounts GROUP BY card) g WHERE alias = 'PAN')",
+        "EXISTS (SELECT card FROM accounts INTERSECT SELECT word FROM plain)",
         "card = CAST('PAN' AS TOKEN)",
     ] {
-        let query = format!("SELECT count(*) FROM cards WHERE {condition}");
+        let query = format!("SELECT count(*) FROM accounts WHERE {condition}");
         clients.sql(&query, "T; D 1; …");
         assert_eq!(
             clients.server.volt_sql(&query.replace("PAN", PAN)),
@@ -231,7 +231,7 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
     for condition in
         ["card LIKE '4111%'", "right(card, 4) = '1111'", "trim(card) IN ('PAN', '2')", "card >= 'PAN'"]
     {
-        clients.sql(&format!("SELECT count(*) FROM cards WHERE {condition}"), "E …TOKEN…");
+        clients.sql(&format!("SELECT count(*) FROM accounts WHERE {condition}"), "E …TOKEN…");
     }
 }
 
@@ -251,19 +251,19 @@ fn definitions_that_could_expose_a_number_are_rejected() {
             "would receive a token",
         ),
         (format!("BEGIN DELETE FROM plain WHERE word = p; {} END", pay("p")), "must be a token"),
-        ("BEGIN DELETE FROM cards WHERE card = 'PAN'; END".to_string(), "must be a token"),
+        ("BEGIN DELETE FROM accounts WHERE card = 'PAN'; END".to_string(), "must be a token"),
     ] {
         clients.sql(&procedure("leak(p text)", &body), &format!("E …{reason}…"));
     }
 
-    let body = format!("DECLARE v token := p; r cards%ROWTYPE; BEGIN r.card := v; {} END", pay("r.card"));
+    let body = format!("DECLARE v token := p; r accounts%ROWTYPE; BEGIN r.card := v; {} END", pay("r.card"));
     clients.sql(&procedure("safe(p text)", &body), "C CREATE…");
     clients.sql("CALL safe('PAN')", "C CALL…");
 
-    clients.sql("CREATE PROCEDURE leak AS INSERT INTO cards VALUES (trim(?), 1)", "E …must be a token…");
-    clients.sql("CREATE VIEW leak AS SELECT n FROM cards WHERE card = 'PAN'", "E …must be a token…");
+    clients.sql("CREATE PROCEDURE leak AS INSERT INTO accounts VALUES (trim(?), 1)", "E …must be a token…");
+    clients.sql("CREATE VIEW leak AS SELECT n FROM accounts WHERE card = 'PAN'", "E …must be a token…");
     clients.sql("CREATE TASK leak ON SCHEDULE EVERY 1 DAYS PROCEDURE safe WITH ('PAN')", "E …a token…");
-    clients.sql("ALTER TABLE cards ALTER COLUMN card TYPE text", "E …holds tokens…");
+    clients.sql("ALTER TABLE accounts ALTER COLUMN card TYPE text", "E …holds tokens…");
 
     clients.sql("INSERT INTO plain VALUES (1, 'PAN')", "C INSERT…");
     clients.sql("ALTER TABLE plain ALTER COLUMN word TYPE token", "E …not a valid TOKEN…");

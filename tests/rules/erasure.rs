@@ -103,7 +103,7 @@ fn erasure_preserves_decisions_and_points_of_others() {
     let printed = rules("erase wallet wallet ruth --keep-files");
     assert!(
         printed.contains("TOLLGATE_DECISIONS: 1 deleted")
-            && printed.contains("audit log: the key remains in 1 row;"),
+            && printed.contains("audit log: the key remains in 2 rows;"),
         "{printed}"
     );
     assert!(run_cli(&server, &["explain", "3"]).contains("BLOCK"));

@@ -86,7 +86,7 @@ pub fn json(message: &[u8]) -> Result<(), DecodeError> {
 pub const AVRO_SCHEMA: &str = r#"{"type":"record","name":"r","fields":[
         {"name":"tiny","type":"int"}, {"name":"maybe_tiny","type":["null","long"]}, {"name":"small","type":"boolean"},
         {"name":"big","type":{"type":"long","logicalType":"timestamp-millis"}}, {"name":"ratio","type":"float"},
-        {"name":"exact","type":{"type":"bytes","logicalType":"decimal","precision":40,"scale":20}},
+        {"name":"exact","type":{"type":"bytes","logicalType":"decimal","precision":40,"scale":12}},
         {"name":"words","type":["string","bytes"]}, {"name":"octets","type":{"type":"fixed","name":"f","size":3}},
         {"name":"moment","type":{"type":"long","logicalType":"timestamp-nanos"}},
         {"name":"maybe_words","type":{"type":"enum","name":"e","symbols":["A","B"]}},

@@ -124,8 +124,11 @@ pub(super) fn measure(costs: &mut Costs) {
                 let budget = &mut Budget::new(usize::MAX, watch);
                 match &overload {
                     Resolved::Scalar(function) => {
-                        if function.parameters.first() == Some(&Pattern::Unit) {
-                            arguments[0] = Datum::Integer(0);
+                        // Only the planner produces units.
+                        for (argument, pattern) in arguments.iter_mut().zip(&function.parameters) {
+                            if *pattern == Pattern::Unit {
+                                *argument = Datum::Integer(0);
+                            }
                         }
                         drop((function.code)(&arguments, budget));
                     }

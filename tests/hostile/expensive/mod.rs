@@ -1,8 +1,8 @@
 //! Gives every SQL function and every protocol message expensive inputs, and checks that none of them keeps a
 //! thread busy for long where it cannot be interrupted.
 //!
-//! The functions and messages are taken from the product, and compared with `entries.txt`. If you add one, make
-//! sure that the inputs include its worst case, and then update the file with `UPDATE_EXPECT=1`.
+//! The functions and messages are taken from the product, and compared with `entries.txt`. If you add one,
+//! make sure that the inputs include its worst case, and then update the file with `UPDATE_EXPECT=1`.
 
 mod functions;
 mod messages;

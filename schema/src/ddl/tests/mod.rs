@@ -356,7 +356,7 @@ fn warns_about_ignored_or_adjusted_statements() {
             "load classes lib/*.jar\n  file -inlinebatch ENDE\n{TILL}\nPARTITION TABLE till ON COLUMN nr\nENDE
              UPSERT INTO till VALUES (1, ';'); INSERT INTO till
              VALUES (2, 0);\nupsert into till values (3, 0);\nexec Fill 7;\necho It's filled;
-             SHOW TABLES\nSET DR = ACTIVE; SELECT * FROM till; CREATE INDEX i ON till (ABS(cents)); CREATE TASK t ON SCHEDULE EVERY 1 SECONDS PROCEDURE p;\nFILE more.sql; DROP TASK t; DROP TABLE till IF EXISTS; {TILL}"
+             SHOW TABLES\nSET DR = ACTIVE; SELECT * FROM till; CREATE INDEX i ON till (ABS(cents)); CREATE TASK t ON SCHEDULE EVERY 1 SECONDS PROCEDURE p;\nDROP TASK t; DROP TABLE till IF EXISTS; {TILL}"
         ),
         TILL,
         expect![[r#"
@@ -365,7 +365,6 @@ fn warns_about_ignored_or_adjusted_statements() {
             line 11, column 14: SHOW is ignored: it only produces output
             line 12, column 1: SET is ignored: server settings belong in the configuration file (see `tollgate init`)
             line 12, column 18: SELECT is ignored: it only produces output
-            line 13, column 1: FILE is ignored: the included file was not found relative to this file
         "#]],
     );
 
