@@ -1,8 +1,8 @@
 //! Cooperative cancellation and memory limits for transactions.
 //!
 //! The watchdog stores the number of the transaction to cancel. The transaction checks it whenever it
-//! accesses a table, a history or the clock, and the executor does so whenever work is charged to the thread's
-//! [meter](tollgate_storage::meter). Code that does none of these cannot be canceled.
+//! accesses a table, a history or the clock, and the executor does so whenever work is charged to the
+//! thread's [meter](tollgate_storage::meter). Code that does none of these cannot be canceled.
 
 use std::sync::{
     OnceLock,

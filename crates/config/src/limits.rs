@@ -220,8 +220,8 @@ pub const HTTP_ADMISSION_MAX_MS: u64 = 200;
 /// Maximum length of an idempotency key.
 pub const IDENTITY_BYTES_MAX: usize = 128;
 
-/// Number of ad hoc queries that run at a time, unless they belong to different users. Each has its own thread
-/// and competes with the executors for CPU. Planning has as many slots again.
+/// Number of ad hoc queries that run at a time, unless they belong to different users. Each has its own
+/// thread and competes with the executors for CPU. Planning has as many slots again.
 pub const CONCURRENT_QUERIES_MAX: usize = 2;
 
 /// Number of running queries up to which a user who has none may start one.
@@ -270,8 +270,8 @@ pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 /// more of those than this limit, the write repeats its search first.
 pub const STATEMENT_SCAN_ROWS_MAX: usize = 20_000;
 
-/// Maximum work, measured in rows, that a query without tables or the arguments of a CALL may do in a slot for
-/// short work. A statement that needs more restarts in the queue for table scans.
+/// Maximum work, measured in rows, that a query without tables or the arguments of a CALL may do in a slot
+/// for short work. A statement that needs more restarts in the queue for table scans.
 pub const TABLELESS_QUERY_ROWS_MAX: usize = 500_000;
 
 /// Maximum work, measured in rows, that an ad hoc write does inside its transaction, including its CHECK

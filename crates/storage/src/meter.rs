@@ -1,7 +1,7 @@
 //! The work meter of the current thread.
 //!
 //! Row writes, CHECK constraints and the parsing of values run far below the code that knows on whose behalf
-//! they run. They [`charge`] their work here, so no caller can forget to pass a budget down. Whoever runs work
+//! they run. They [`charge`] their work here, so no caller can omit a budget. The code that runs work
 //! for a transaction or a request [`install`]s a meter, which ends that work by unwinding.
 //!
 //! Work is counted in steps of a few nanoseconds.

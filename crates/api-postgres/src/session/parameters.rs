@@ -1,6 +1,6 @@
 //! Decodes the parameter values of a Bind message.
 //!
-//! The cost cannot be told from the size: `9e999` has a thousand digits. Decoding therefore starts on the
+//! The size does not indicate the cost: `9e999` has a thousand digits. Decoding therefore starts on the
 //! network thread with a small budget, and starts over in one of the user's slots if that does not suffice.
 
 use super::{Session, Statement, engine::to_client_error};

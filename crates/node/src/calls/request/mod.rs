@@ -2,7 +2,8 @@
 //!
 //! A front end creates a [`RequestContext`] for each request whose cost the client controls. Only through it
 //! can the request obtain a thread ([`RequestContext::run`]), partitions ([`RequestContext::transact`]) or a
-//! budget ([`RequestContext::monitor`]). Each of these measures the work, and ends it when a limit is reached.
+//! budget ([`RequestContext::monitor`]). Each of these measures the work, and ends it when a limit is
+//! reached.
 
 mod slots;
 mod transaction;
@@ -229,8 +230,8 @@ impl RequestContext {
         }
     }
 
-    /// Returns a callback for a budget, which enforces the deadline and cancellation. It reserves the reported
-    /// memory until it is dropped.
+    /// Returns a callback for a budget, which enforces the deadline and cancellation. It reserves the
+    /// reported memory until it is dropped.
     pub fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
         let request = self.clone();
         let mut memory = self.0.resources.memory_pool.reservation();

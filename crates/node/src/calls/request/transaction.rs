@@ -1,7 +1,7 @@
 //! Transactions of a request, and the limits on how long they hold partitions.
 //!
-//! A transaction has a fixed work limit. While the node serves procedure calls, two measured limits apply too:
-//! the CPU time for which one transaction blocks them, and each user's share of the partitions' time.
+//! A transaction has a fixed work limit. While the node serves procedure calls, two measured limits apply
+//! too: the CPU time for which one transaction blocks them, and each user's share of the partitions' time.
 
 use super::{RequestContext, with_work_limit};
 use crate::calls::{CallError, system};
@@ -165,8 +165,8 @@ impl RequestContext {
     ///
     /// # Errors
     ///
-    /// The outer error means that the transaction was not admitted or did not commit. The inner one comes from
-    /// `work` or from a limit, and means that the transaction had no effect.
+    /// The outer error means that the transaction was not admitted or did not commit. The inner one comes
+    /// from `work` or from a limit, and means that the transaction had no effect.
     pub async fn transact<T, F>(
         &self,
         options: TransactionOptions,
