@@ -62,6 +62,9 @@ async fn export_decisions(
         ));
     }
 
+    // An export copies decisions in bulk, so it is audited even if it is masked.
+    caller.audit_personal_read(AUDIT_SOURCE);
+
     let entities = selected(&registry, &filter).flat_map(|policy| &policy.sources.entities);
     let entities = BTreeSet::from_iter(entities.map(|entity| entity.name.clone()));
     let head = entities.iter().fold(COLUMNS.to_string(), |head, name| head + ",entity." + name) + "\r\n";
