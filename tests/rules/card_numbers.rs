@@ -90,7 +90,7 @@ impl Clients {
         self.post("/api/v1/procedures/accounts.insert", &json!({ "parameters": [PAN, 6] }), 200);
         self.volt("ACCOUNTS.upsert", &[PAN.into(), Value::Integer(7)], true);
 
-        self.sql("CREATE PROCEDURE add_card AS INSERT INTO accounts VALUES (?, ?)", "C CREATE…");
+        self.sql("CREATE PROCEDURE add_card AS INSERT INTO accounts VALUES (?, ?)", "…C CREATE…");
         self.volt("add_card", &[PAN.into(), Value::Integer(8)], true);
 
         let head = "keep(p_card text, p_n int) PARTITION ON TABLE accounts COLUMN card";
@@ -136,11 +136,14 @@ impl Clients {
     fn misplace(&mut self, token: &str) {
         let note = format!("called about {PAN}");
         self.post("/api/v1/lists/stolen", &json!({ "put": [{ "entry": PAN, "reason": note }] }), 200);
-        let comment =
-            self.post(&format!("/api/v1/comments?type=holder&key={token}"), &json!({ "text": note }), 200);
+        let comment = self.post(
+            &format!("/api/v1/comments?type=holder&key={token}"),
+            &json!({ "text": note, "author": "ann" }),
+            200,
+        );
         assert!(comment.contains(REDACTED), "{comment}");
 
-        let suppression = json!({ "holder": token, "lasts": "1h", "reason": note });
+        let suppression = json!({ "holder": token, "lasts": "1h", "reason": note, "author": "ann" });
         self.post("/api/v1/packs/shop/policies/pay/suppress", &suppression, 200);
         let files = json!({ "schema.sql": SCHEMA, "pay.toml": format!("{POLICY}\n# revised") });
         self.post("/api/v1/packs/shop", &json!({ "files": files, "note": note }), 200);
