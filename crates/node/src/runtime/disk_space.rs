@@ -247,7 +247,12 @@ impl BudgetedDisk {
         loop {
             let error = match operation() {
                 Err(error) if is_retryable(&error) => error,
-                outcome => return outcome,
+                outcome => {
+                    if has_waited {
+                        self.volume.is_log_waiting.store(false, Relaxed);
+                    }
+                    return outcome;
+                }
             };
             if is_full(&error) {
                 let has_released = self.volume.release_space(self.writer);
@@ -260,6 +265,7 @@ impl BudgetedDisk {
                 return Err(error);
             }
 
+            self.volume.is_log_waiting.store(is_full(&error), Relaxed);
             if !has_waited {
                 tracing::error!("the write-ahead log is stalled until this condition ends: {error}");
                 has_waited = true;

@@ -27,6 +27,9 @@ pub(super) struct Volume {
     /// Set from a failed operation until the reserve is restored. The file system's statistics show neither a
     /// quota nor a lack of inodes as a lack of space.
     is_exhausted: AtomicBool,
+    /// Set while the WAL waits for space. A thin-provisioned volume can refill the reserve, and still fail
+    /// every sync.
+    pub(super) is_log_waiting: AtomicBool,
 }
 
 #[derive(Default)]
@@ -43,6 +46,7 @@ impl Volume {
             base_bytes,
             reserve: Mutex::default(),
             is_exhausted: false.into(),
+            is_log_waiting: false.into(),
         }
     }
 
@@ -58,7 +62,7 @@ impl Volume {
     /// Returns the free space, including what the reserve holds beyond its normal size.
     pub(super) fn free_bytes(&self) -> u64 {
         let extra_bytes = self.held_bytes().saturating_sub(self.base_bytes);
-        if self.is_exhausted.load(Relaxed) {
+        if self.is_exhausted.load(Relaxed) || self.is_log_waiting.load(Relaxed) {
             return extra_bytes;
         }
 
@@ -67,7 +71,8 @@ impl Volume {
 
     /// Returns whether all that remains is the last quarter of the reserve, which is for schema changes.
     pub(super) fn is_depleted(&self) -> bool {
-        self.free_bytes().saturating_add(self.held_bytes()) < self.base_bytes / 4
+        self.is_log_waiting.load(Relaxed)
+            || self.free_bytes().saturating_add(self.held_bytes()) < self.base_bytes / 4
     }
 
     /// Resizes the reserve to its normal size plus `extra_bytes`, as far as the free space allows.
