@@ -10,7 +10,7 @@ pub use builds::Backfill;
 
 use super::{
     CallError, forwarded, models,
-    request::{RequestContext, Submission},
+    request::{QueuedWork, RequestContext},
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
@@ -199,10 +199,10 @@ impl SchemaChanges {
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
 
-        let Some(submission) = request.map(Submission::new) else {
+        let Some(queued) = request.map(QueuedWork::new) else {
             return Ok(self.apply_plan(plan).await?.warnings);
         };
-        let applied = submission.outcome(self.spawn_change(Box::new(plan), Some(submission.clone()))).await?;
+        let applied = queued.outcome(self.spawn_change(Box::new(plan), Some(queued.clone()))).await?;
         Ok(applied?.warnings)
     }
 
@@ -254,12 +254,12 @@ impl SchemaChanges {
     async fn spawn_change(
         self: &Arc<Self>,
         build_change: ChangeBuilder,
-        submission: Option<Arc<Submission>>,
+        queued: Option<Arc<QueuedWork>>,
     ) -> Result<Applied, SchemaRejection> {
         // A separate task survives the caller's cancellation, so a committed change is always announced.
         let changes = self.clone();
         tokio::spawn(forwarded::scope(forwarded::current(), async move {
-            changes.change(build_change, submission).await
+            changes.change(build_change, queued).await
         }))
         .await
         .unwrap_or_else(|_| Err(internal_error()))
@@ -268,7 +268,7 @@ impl SchemaChanges {
     async fn change(
         &self,
         build_change: ChangeBuilder,
-        submission: Option<Arc<Submission>>,
+        queued: Option<Arc<QueuedWork>>,
     ) -> Result<Applied, SchemaRejection> {
         let _guard = self.change_lock.lock().await;
         let started = clock::now();
@@ -284,7 +284,7 @@ impl SchemaChanges {
             board: self.board.clone(),
             disk_rows_max: self.disk_rows_max,
             partitions: self.router.ring().partitions(),
-            submission: submission.clone(),
+            queued: queued.clone(),
         };
 
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
@@ -307,8 +307,8 @@ impl SchemaChanges {
             return Err(CallError::from(AdmissionError::NoLeader(0)).into());
         }
 
-        if let Some(submission) = submission {
-            submission.start()?;
+        if let Some(queued) = queued {
+            queued.start()?;
         }
 
         let deployments = change.deployments().to_vec();
@@ -609,7 +609,7 @@ struct Planner {
     board: Arc<StatusBoard>,
     disk_rows_max: u64,
     partitions: u16,
-    submission: Option<Arc<Submission>>,
+    queued: Option<Arc<QueuedWork>>,
 }
 
 impl Planner {
@@ -712,7 +712,7 @@ impl Planner {
             pause();
             rows = rows.wrapping_add(1);
             if rows.is_multiple_of(256)
-                && let Some(Err(canceled)) = self.submission.as_deref().map(Submission::check)
+                && let Some(Err(canceled)) = self.queued.as_deref().map(QueuedWork::check)
             {
                 interrupt(canceled);
             }

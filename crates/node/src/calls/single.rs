@@ -3,7 +3,7 @@
 use super::{
     CallError,
     latency::Latency,
-    request::{RequestContext, Submission},
+    request::{QueuedWork, RequestContext},
     router::{AdmissionError, CallRouter},
 };
 use crate::runtime::mailbox::RunOn;
@@ -80,15 +80,15 @@ impl SingleCall<'_> {
         router: &CallRouter,
         latency: &Arc<Latency>,
     ) -> Result<Result<Reply, CallError>, SqlError> {
-        let submission = Submission::new(request);
+        let queued = QueuedWork::new(request);
         let call = async {
-            let pending = self.prepare(router)?.enqueue(router, latency, Some(submission.clone())).await?;
+            let pending = self.prepare(router)?.enqueue(router, latency, Some(queued.clone())).await?;
             pending.reply().await
         };
 
-        let reply = submission.outcome(call).await?;
+        let reply = queued.outcome(call).await?;
         if let Err(CallError::Failed(Failure { kind: FailureKind::Interrupted, .. })) = reply {
-            submission.check()?;
+            queued.check()?;
         }
         Ok(reply)
     }
@@ -97,7 +97,7 @@ impl SingleCall<'_> {
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
-        submission: Option<Arc<Submission>>,
+        queued: Option<Arc<QueuedWork>>,
     ) -> Result<Pending, AdmissionError> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
@@ -125,7 +125,7 @@ impl SingleCall<'_> {
             sender: Mutex::new(Some(sender)),
             is_repeated: AtomicBool::new(false),
             latency: latency.clone(),
-            submission,
+            queued,
         };
 
         let batch = Batch {
@@ -153,7 +153,7 @@ struct Sink {
     sender: Mutex<Option<oneshot::Sender<Result<Reply, Failure>>>>,
     is_repeated: AtomicBool,
     latency: Arc<Latency>,
-    submission: Option<Arc<Submission>>,
+    queued: Option<Arc<QueuedWork>>,
 }
 
 impl ReplySink for Sink {
@@ -176,7 +176,7 @@ impl ReplySink for Sink {
     }
 
     fn cancellation(&self) -> Option<String> {
-        self.submission.as_ref()?.start().err().map(|error| error.message)
+        self.queued.as_ref()?.start().err().map(|error| error.message)
     }
 
     fn on_duplicate(&self, _handle: i64) {

@@ -9,7 +9,7 @@ mod slots;
 mod transaction;
 
 pub use slots::{Lane, SlotError, run_at_low_priority};
-pub(super) use transaction::Submission;
+pub(super) use transaction::QueuedWork;
 pub use transaction::{Access, Monitor, TransactionOptions};
 
 use super::router::CallRouter;

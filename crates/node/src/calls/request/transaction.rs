@@ -68,24 +68,24 @@ pub struct TransactionOptions {
 }
 
 /// Work that was handed to another thread. The request can abandon it until it starts to take effect.
-pub(in crate::calls) struct Submission {
+pub(in crate::calls) struct QueuedWork {
     request: RequestContext,
     state: AtomicU8,
 }
 
-impl Submission {
+impl QueuedWork {
     const QUEUED: u8 = 0;
     const STARTED: u8 = 1;
     const ABANDONED: u8 = 2;
 
-    pub(in crate::calls) fn new(request: &RequestContext) -> Arc<Submission> {
-        Arc::new(Submission { request: request.clone(), state: AtomicU8::new(Submission::QUEUED) })
+    pub(in crate::calls) fn new(request: &RequestContext) -> Arc<QueuedWork> {
+        Arc::new(QueuedWork { request: request.clone(), state: AtomicU8::new(QueuedWork::QUEUED) })
     }
 
     /// Leaves the queued state, and returns whether the state is now `next`.
     fn enter(&self, next: u8) -> bool {
         let before =
-            self.state.compare_exchange(Submission::QUEUED, next, Ordering::AcqRel, Ordering::Acquire);
+            self.state.compare_exchange(QueuedWork::QUEUED, next, Ordering::AcqRel, Ordering::Acquire);
         before.err().is_none_or(|state| state == next)
     }
 
@@ -94,17 +94,17 @@ impl Submission {
         self.request.check_client()
     }
 
-    /// Like [`Submission::check`]. After a success, the request waits for the outcome.
+    /// Like [`QueuedWork::check`]. After a success, the request waits for the outcome.
     pub(in crate::calls) fn start(&self) -> Result<(), SqlError> {
         self.check()?;
-        if self.enter(Submission::STARTED) { Ok(()) } else { Err(self.request.timeout_error()) }
+        if self.enter(QueuedWork::STARTED) { Ok(()) } else { Err(self.request.timeout_error()) }
     }
 
     /// Awaits the outcome. Fails early if the request is canceled before the work has started.
     pub(in crate::calls) async fn outcome<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
         let mut work = pin!(work);
         match self.request.until_canceled(&mut work).await {
-            Err(_) if !self.enter(Submission::ABANDONED) => Ok(work.await),
+            Err(_) if !self.enter(QueuedWork::ABANDONED) => Ok(work.await),
             outcome => outcome,
         }
     }
@@ -142,7 +142,7 @@ impl Shares {
 
 /// The state that a request shares with its transaction.
 struct Progress<T> {
-    submission: Arc<Submission>,
+    queued: Arc<QueuedWork>,
     submitted_us: u64,
     /// The CPU time of the latest run, if there was one.
     cpu_time: Option<Duration>,
@@ -177,7 +177,7 @@ impl RequestContext {
         F: FnMut(&mut [&mut Store], Monitor<'_>) -> Result<(T, Vec<i64>), SqlError> + Send + 'static,
     {
         let progress = Arc::new(Mutex::new(Progress {
-            submission: Submission::new(self),
+            queued: QueuedWork::new(self),
             submitted_us: clock::stopwatch_us(),
             cpu_time: None,
             result: None,
@@ -187,8 +187,8 @@ impl RequestContext {
         let task = RequestTask { request: self.clone(), options, progress: progress.clone(), work };
         let ticket = registry.tasks().put(task);
 
-        let submission = progress.lock().submission.clone();
-        let reply = submission.outcome(self.submit(options, ticket.number(), &progress));
+        let queued = progress.lock().queued.clone();
+        let reply = queued.outcome(self.submit(options, ticket.number(), &progress));
         let reply = if options.access == Access::Read {
             tokio::time::timeout(self.remaining(), reply).await.unwrap_or_else(|_| Err(self.timeout_error()))
         } else {
@@ -327,7 +327,7 @@ where
             let progress = self.progress.lock();
             // A read has no effect, so its request can leave at any time.
             if self.options.access == Access::Write {
-                progress.submission.start()?;
+                progress.queued.start()?;
             }
             progress.submitted_us
         };
