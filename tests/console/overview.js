@@ -149,6 +149,8 @@ const checks = {
     const { page, close } = await open(`${node.base}/console/?from=-1h`);
     await page.getByRole("link", { name: "Open Setup" }).waitFor();
     await checkAccessibility(page);
+    // The first taps arrive in the middle of a poll.
+    const poll = await new Promise((resolve) => page.route(/decisions\?limit=1$/, resolve, { times: 1 }));
     const call = (name, parameters) => node.post(`/api/v1/procedures/${name}`, { parameters });
     await call("STATIONS.upsert", [1, "Alewife", 250, 1]);
     await call("STATIONS.upsert", [4, "Harvard", 250, 1]);
@@ -163,6 +165,7 @@ const checks = {
       [9, 10, 4],
     ])
       await tap(...args);
+    await poll.continue();
     const stations = region(page, "Taps and fraud by station");
     await stations.getByRole("row", { name: "Harvard 3 1 33.3%" }).waitFor();
     await tap(9, 15, 1);

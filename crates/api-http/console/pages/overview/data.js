@@ -26,10 +26,11 @@ export async function readDefaults(policies) {
     const range = { from: now - length, to: now - (RANGES[period - 1]?.[1] ?? 0) };
     return (await readTotals(range, { group_by: "policy" })).rows.map((row) => ({ ...row, period }));
   };
-  const [periods, events, latest] = await Promise.all([
+  // Read this first. Otherwise a first decision could arrive after its policy had been found to have none.
+  const latest = await newest();
+  const [periods, events] = await Promise.all([
     Promise.all(RANGES.map(readPeriod)),
     Promise.all(policies.filter((policy) => policy.activity).map((policy) => newest(fullName(policy)))),
-    newest(),
   ]);
   const byPolicy = Map.groupBy(periods.flat(), fullName);
   const ranked = [...byPolicy].sort(([, a], [, b]) => b.length - a.length || sum(b) - sum(a));
