@@ -1,7 +1,10 @@
-//! The limits that keep one request's SQL from delaying procedure calls, and `statement_timeout`.
+//! The limits that keep one request from delaying procedure calls, and `statement_timeout`.
 
-use super::under_attack_with;
-use crate::support::{Server, Settings, postgres::assert_like, postgres_client::PostgresClient};
+use super::{HonestClient, Permit, under_attack_with};
+use crate::support::{
+    Server, Settings, http, line, postgres::assert_like, postgres_client::PostgresClient, wait,
+};
+use serde_json::json;
 
 const SCHEMA: &str = "
     CREATE TABLE plain (k int PRIMARY KEY, email text);
@@ -85,6 +88,53 @@ fn bulk_loads_and_new_constraints_are_checked_without_holding_partitions() {
         assert_like(&client.query(&add_check("[^@]{1,63}@c")), "E 23514…");
         assert_like(&client.query(&add_check("[^@]{1,63}@b")), "C ALTER TABLE; Z I");
     });
+}
+
+/// Repeats `request` on several threads until the server has deferred some of its calls in favor of taps.
+fn repeat_until_deferred(server: &Server, request: impl Fn(usize) + Sync) {
+    let deferrals = || server.log().matches("resuming deferred calls").count();
+    let before = deferrals();
+
+    let deferred = wait::until_true(|| {
+        std::thread::scope(|scope| {
+            for thread in 0..8 {
+                let request = &request;
+                scope.spawn(move || request(thread));
+            }
+        });
+        deferrals() > before
+    });
+    assert!(deferred.is_some(), "the requests did not count toward the user's share");
+}
+
+#[test]
+fn searches_and_list_changes_count_toward_the_share_of_their_user() {
+    let _permit = Permit::acquire();
+    let shell = "export RUST_LOG=info,tollgate_node::calls::request=debug";
+    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/payments").into()];
+    let server = Server::with(&Settings { shell, packs, ..Settings::default() });
+    line::load(&server);
+
+    let taps = "INSERT INTO card_events SELECT n + 1, now(), 4, 1, 0, 0 FROM generate_series(1, 900) n";
+    server.http_sql(taps).json();
+    let honest = HonestClient::start(&server);
+
+    repeat_until_deferred(&server, |_| {
+        let path = "/api/v1/decisions?from=2026-01-01T00:00:00Z&limit=1000";
+        let page = http::get(server.http, path).unwrap().json();
+        assert_eq!(page["decisions"].as_array().unwrap().len(), 900);
+    });
+
+    repeat_until_deferred(&server, |thread| {
+        let entries = Vec::from_iter((0..1000).map(|number| format!("{thread}-{number}")));
+        let put = Vec::from_iter(entries.iter().map(|entry| json!({ "entry": entry })));
+        server.post_ok("/api/v1/lists/blocked_users", &json!({ "put": put }));
+
+        let change = server.post_ok("/api/v1/lists/blocked_users", &json!({ "remove": entries }));
+        assert_eq!(change["removed"], 1000);
+    });
+
+    honest.finish();
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tollgate_casework::cases::{
     CaseSummary, CaseTakeNext, CasesList, PersonalFields, queues,
 };
 use tollgate_node::{
-    calls::{forwarded, system},
+    calls::{forwarded, request, system},
     security::{Caller, ChangeRecord},
 };
 use tollgate_registry::privileges::Permission;
@@ -346,7 +346,7 @@ async fn close_cases(
     }
 
     // The console submits a verdict when its tab closes, so a disconnect must not cancel the remaining cases.
-    let task = tokio::spawn(forwarded::scope(forwarded::current(), async move {
+    let work = forwarded::scope(forwarded::current(), async move {
         let mut results = Vec::new();
         for VerdictTarget { id, revision, review } in request.cases {
             caller.check_revoked()?;
@@ -374,7 +374,8 @@ async fn close_cases(
 
         let failed = results.iter().filter(|result| result.error.is_some()).count();
         Ok(Json(VerdictResults { failed, results }))
-    }));
+    });
+    let task = tokio::spawn(request::scope(request::current(), work));
 
     task.await.map_err(ApiError::internal)?
 }

@@ -190,6 +190,7 @@ async fn historical_policy(
     });
     let policy = policy.await.map_err(|error| match error {
         historical_packs::LoadError::Call(error) => error.into(),
+        historical_packs::LoadError::Slot(error) => error.into(),
         other => ApiError::internal(other),
     })?;
 

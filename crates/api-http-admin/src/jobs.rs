@@ -15,7 +15,7 @@ use crate::{
 };
 use axum::{
     body::Body,
-    extract::{Extension, FromRequestParts, Path, State},
+    extract::{FromRequestParts, Path, State},
     http::{StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
@@ -32,7 +32,6 @@ use tollgate_analysis::{
     results::{BacktestResult, PackReport},
 };
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_node::security::Caller;
 use tollgate_procedures::abort::Abort;
 use tollgate_rules::PolicyName;
 use tollgate_services::rules::jobs::{
@@ -119,7 +118,6 @@ pub struct BacktestRequest {
 )]
 async fn backtest_pack(
     State(JobState { context, lock, stored }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<BacktestRequest>,
@@ -129,7 +127,7 @@ async fn backtest_pack(
     let node = context.clone();
     let runtime = tokio::runtime::Handle::current();
 
-    stream_job(&context, &lock, caller, format, move |job| {
+    stream_job(&context, &lock, format, move |job| {
         let (result, changes) = job.backtest(
             &pack,
             request.reinstate,
@@ -175,13 +173,12 @@ pub struct ReportRequest {
 )]
 async fn report_pack(
     State(JobState { context, lock, .. }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<ReportRequest>,
 ) -> Result<JobStream<PackReport>> {
     let pack = deployed_pack(&context, &pack)?.name;
-    stream_job(&context, &lock, caller, format, move |job| {
+    stream_job(&context, &lock, format, move |job| {
         job.report(&pack, &period(request.since, request.until), &request.ranking)
     })
     .await
@@ -202,12 +199,11 @@ async fn report_pack(
 )]
 async fn erase_entity(
     State(JobState { context, lock, stored }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(erasure): JsonBody<Erasure>,
 ) -> Result<JobStream<ErasureResult>> {
-    stream_job(&context, &lock, caller, format, move |job| {
+    stream_job(&context, &lock, format, move |job| {
         stored.clear();
         job.erase(&pack, &erasure)
     })
@@ -228,13 +224,11 @@ async fn erase_entity(
 )]
 async fn run_policy(
     State(JobState { context, lock, .. }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(policy): Path<PolicyName>,
     _: JsonBody<IgnoredAny>,
 ) -> Result<JobStream<ScheduledRunResult>> {
-    stream_job(&context, &lock, caller, format, move |job| job.run_schedule(&policy, clock::wall_us(), false))
-        .await
+    stream_job(&context, &lock, format, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
 }
 
 /// The response format that the client selected. Generated clients cannot parse NDJSON.
@@ -321,11 +315,10 @@ struct JobStream<T> {
 fn start_job<T: Send + 'static>(
     context: &Arc<HttpContext>,
     lock: &OperationLock,
-    caller: Caller,
     work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
 ) -> Result<mpsc::Receiver<JobEvent<T>>> {
     let permit = lock.begin("another backtest, export, report, run or erasure is in progress")?;
-    let job = Job::start(&context.rules, Some(caller), move |job| {
+    let job = Job::start(&context.rules, move |job| {
         let _permit = permit;
         work(job)
     });
@@ -350,11 +343,10 @@ fn job_failed(error: &anyhow::Error) -> ApiError {
 async fn stream_job<T: Send + 'static>(
     context: &Arc<HttpContext>,
     lock: &OperationLock,
-    caller: Caller,
     format: JobFormat,
     work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
 ) -> Result<JobStream<T>> {
-    let mut events = start_job(context, lock, caller, work)?;
+    let mut events = start_job(context, lock, work)?;
     let first = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
     if let Ok(Some(JobEvent::End(Err(error)))) = &first {
         return Err(job_failed(error));

@@ -19,7 +19,11 @@ use std::collections::BTreeMap;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_config::limits;
 use tollgate_node::{
-    calls::{models, system},
+    calls::{
+        models,
+        request::{Lane, run_blocking},
+        system,
+    },
     security::Caller,
 };
 use tollgate_registry::{Registry, registry::check_pack};
@@ -558,17 +562,9 @@ async fn diff_pack(
     Ok(Json(PackDiff { differences }))
 }
 
-/// Analyzes one pack at a time, on a blocking thread. An analysis is bounded but cannot be canceled, so it
-/// holds its permit even if the client disconnects.
+/// Runs an analysis of a pack on a blocking thread, in one of the user's slots.
 pub(crate) async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-    let permit = RUNNING.lock().await;
-    let result = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    result.await.map_err(ApiError::internal)
+    Ok(run_blocking(Lane::Compile, work).await?)
 }
 
 /// The result of starting or stopping a shadow.

@@ -8,7 +8,7 @@ use axum::{
 use tollgate_cluster::consensus::MembershipError;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_node::{
-    calls::{CallError, router::AdmissionError, schema_change::SchemaRejection},
+    calls::{CallError, request::SlotError, router::AdmissionError, schema_change::SchemaRejection},
     security::{ChangeError, LoginError, PermissionDenied, accounts::AccountsError},
 };
 use tollgate_procedures::parameter::ParameterError;
@@ -170,6 +170,16 @@ impl From<ChangeError> for ApiError {
             ChangeError::Refused(error) => error.into(),
             ChangeError::Revoked(denial) => denial.into(),
             ChangeError::Call(error) => error.into(),
+        }
+    }
+}
+
+impl From<SlotError> for ApiError {
+    fn from(error: SlotError) -> ApiError {
+        match error {
+            SlotError::Busy => AdmissionError::Busy.into(),
+            SlotError::Interrupted(error) => ApiError::unavailable("unavailable", error.message),
+            SlotError::Panic(message) => ApiError::internal(message),
         }
     }
 }

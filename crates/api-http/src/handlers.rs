@@ -15,7 +15,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use std::sync::Arc;
-use tollgate_node::{ports::client::ClientIdentity, security::Caller};
+use tollgate_node::{
+    calls::request::{RequestContext, scope},
+    ports::client::ClientIdentity,
+    security::Caller,
+};
 use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 
 /// The dispatcher for requests that this node executes.
@@ -158,7 +162,10 @@ impl Handlers {
         request.extensions_mut().insert(self.routes.clone());
         let is_read =
             request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));
-        let response = route.call(revocation::guard_request(request, &caller)).await;
+
+        let request_context = RequestContext::without_deadline(&self.context.sql.resources, &caller);
+        let handler = route.call(revocation::guard_request(request, &caller));
+        let response = scope(Some(request_context), handler).await;
         if let Some(record) = record {
             record.finish(response.status().is_success()).await;
         }

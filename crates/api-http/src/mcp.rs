@@ -26,7 +26,10 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tollgate_config::limits::{MCP_RESULT_BYTES_MAX, MCP_RESULT_ROWS_MAX};
 use tollgate_formats::result_text::{JsonResult, TimeFormat};
-use tollgate_node::security::Caller;
+use tollgate_node::{
+    calls::request::{Lane, run_blocking},
+    security::Caller,
+};
 use tollgate_schema::{
     catalog::{Catalog, ColumnDef, TableDef},
     suggest::did_you_mean,
@@ -279,7 +282,7 @@ async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -
         Ok([StatementResult::Rows { rows, .. }]) => Ok(truncated_result(rows)),
         _ => Err("sql must be a single SELECT statement".to_string()),
     };
-    tokio::task::spawn_blocking(shorten).await.map_err(|error| error.to_string())?
+    run_blocking(Lane::Plan, shorten).await.map_err(|error| error.to_string())?
 }
 
 /// Truncates a result to the MCP row and byte limits, and adds the total row count.

@@ -28,7 +28,7 @@ use tollgate_formats::{
     result_text::{JsonResult, TimeFormat, csv},
 };
 use tollgate_node::{
-    calls::request::{Cancellation, RequestContext, SlotError, run_at_low_priority},
+    calls::request::{Cancellation, RequestContext, run_at_low_priority},
     security::Caller,
 };
 use tollgate_schema::value::Decimal;
@@ -408,8 +408,7 @@ impl From<StatementError> for ApiError {
             Reason::Denial(denial) => denial.into(),
             Reason::Schema(_) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_ddl", text),
             Reason::Call(error) => error.into(),
-            Reason::Slot(SlotError::Busy) => ApiError::unavailable("busy", text),
-            Reason::Slot(_) => ApiError::internal(text),
+            Reason::Slot(error) => error.into(),
             Reason::Unavailable(_) => ApiError::unavailable("unavailable", text),
         };
 

@@ -116,6 +116,14 @@ pub trait ReplySink: Send + Sync {
         None
     }
 
+    /// Returns whether a system call may start or restart now. If not, it fails without having run.
+    fn admit_system_call(&self, _handle: i64) -> bool {
+        true
+    }
+
+    /// Reports the time for which one attempt of a system call has held its partitions.
+    fn charge_system_call(&self, _held_ns: u64) {}
+
     /// Returns the forwarding context, if a follower forwarded the calls.
     fn forwarded(&self) -> Option<&Forwarded> {
         None

@@ -279,15 +279,29 @@ impl Job {
                 }
                 self.check_deferral(&request, work)?;
 
+                let is_system_call = request.registered.procedure.internal;
+                if is_system_call && !batch.sink.admit_system_call(call.handle) {
+                    reject(batch, call, "the call was deferred");
+                    done += 1;
+                    return Ok(());
+                }
+
+                let stopwatch = self.stopwatch.filter(|_| is_system_call);
+                let started = stopwatch.map(|stopwatch| (stopwatch, stopwatch()));
                 let outcome = if !self.leads(work) {
-                    reject(batch, call, NOT_LEADER)
+                    Ok(reject(batch, call, NOT_LEADER))
                 } else if let Some(reason) = &cancellation {
-                    fail_now(batch, call, Failure::new(FailureKind::Interrupted, reason.as_str()))
+                    Ok(fail_now(batch, call, Failure::new(FailureKind::Interrupted, reason.as_str())))
                 } else if let Some(forwarded) = forwarded {
-                    self.run_forwarded(forwarded, &request)?
+                    self.run_forwarded(forwarded, &request)
                 } else {
-                    self.run_sampled(&request)?
+                    self.run_sampled(&request)
                 };
+
+                if let Some((stopwatch, started_ns)) = started {
+                    batch.sink.charge_system_call(stopwatch().saturating_sub(started_ns));
+                }
+                let outcome = outcome?;
 
                 // An ingest batch counts each of its records instead.
                 if call.payload_kind == PayloadKind::Parameters {

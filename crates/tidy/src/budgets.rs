@@ -6,6 +6,24 @@ use crate::{assert_no_violations, errors::product_sources};
 const CONSTRUCTORS: &[(&str, &[&str])] = &[
     // Front ends and background jobs.
     ("RequestContext::new(", &["crates/api-", "crates/server/src/"]),
+    ("RequestContext::without_deadline(", &["crates/api-http/src/handlers.rs"]),
+    // Handlers use `request::run_blocking`. These uses do I/O, free memory or encode a bounded result.
+    (
+        "spawn_blocking(",
+        &[
+            "crates/api-http-admin/src/admin.rs",
+            "crates/api-http-admin/src/backup.rs",
+            "crates/api-http/src/sql.rs",
+            "crates/api-http/src/streams.rs",
+            "crates/api-postgres/src/session/rows.rs",
+            "crates/api-volt/src/system/stats.rs",
+            "crates/backup/",
+            "crates/node/",
+            "crates/server/",
+            "crates/services/src/status/snapshot_cache.rs",
+            "crates/sys/",
+        ],
+    ),
     ("PlanBudget::new(", &["crates/scalar/src/budget.rs", "crates/services/src/sql/"]),
     // Definitions in the catalog must compile identically on every node, so they have only fixed limits.
     (

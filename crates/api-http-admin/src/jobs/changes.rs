@@ -22,7 +22,10 @@ use tokio::{runtime::Handle, sync::mpsc};
 use tollgate_analysis::changes::{ChangeFilter, ChangeLog, ChangedDecision};
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::responses::Numeric;
-use tollgate_node::security::{Caller, random_secret};
+use tollgate_node::{
+    calls::request::{self, Lane},
+    security::{Caller, random_secret},
+};
 use tollgate_services::rules::jobs::JobEvent;
 use utoipa::{IntoParams, ToSchema};
 
@@ -91,7 +94,7 @@ impl StoredBacktests {
         })
     }
 
-    /// Reads a page on a blocking thread. Pages are read one at a time, which bounds their cost.
+    /// Reads a page on a blocking thread.
     async fn page(
         &self,
         name: &BacktestName,
@@ -100,7 +103,7 @@ impl StoredBacktests {
         limit: usize,
     ) -> Result<(Vec<ChangedDecision>, Option<u128>)> {
         let changes = self.get(name)?;
-        let page = crate::packs::analyze(move || changes.page(&filter, position, limit)).await?;
+        let page = request::run_blocking(Lane::Query, move || changes.page(&filter, position, limit)).await?;
         page.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))
     }
 }
@@ -196,6 +199,7 @@ async fn export_backtest_changes(
         anyhow::Ok(())
     };
 
+    let send_pages = request::scope(request::current(), send_pages);
     tokio::spawn(async move { end.send(JobEvent::End(send_pages.await)).await.is_ok() });
     let headers =
         [(header::CONTENT_TYPE, "text/csv; charset=utf-8"), (header::CONTENT_DISPOSITION, &disposition)];

@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::{
     body::{Body, HttpBody},
-    extract::{Extension, Path, State},
+    extract::{Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -24,7 +24,6 @@ use std::{
 };
 use tokio::{runtime::Handle, sync::mpsc};
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_node::security::Caller;
 use tollgate_services::rules::jobs::JobEvent;
 use utoipa::ToSchema;
 
@@ -70,7 +69,6 @@ pub(super) fn routes() -> Routes<JobState> {
 )]
 async fn export_training_set(
     State(JobState { context, lock, .. }): State<JobState>,
-    Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<TrainingSetRequest>,
 ) -> Result<Response> {
@@ -79,7 +77,7 @@ async fn export_training_set(
     let (sender, chunks) = mpsc::channel(4);
     let period = period(request.since, request.until);
     let out = ChunkWriter { sender, runtime: Handle::current(), buffer: Vec::new() };
-    let events = start_job(&context, &lock, caller, move |job| {
+    let events = start_job(&context, &lock, move |job| {
         let result = job.export_training_set(&pack, request.policy.as_deref(), period, Box::new(out));
         result.inspect_err(|error| tracing::warn!(pack = pack.name, %error, "training set export failed"))
     })?;

@@ -21,7 +21,10 @@ use std::{
 };
 use tollgate_casework::responses::DecisionSummary;
 use tollgate_formats::result_text::spreadsheet_field;
-use tollgate_node::security::Caller;
+use tollgate_node::{
+    calls::request::{self, RequestContext},
+    security::Caller,
+};
 use tollgate_sys::offload;
 
 const PAGE_ROWS: usize = 500;
@@ -73,9 +76,9 @@ async fn export_decisions(
         .collect();
 
     // An error in the first page can still determine the status.
-    let first = Export { search: Search::new(context, filter, None), caller, entities, minor_units }
-        .next(head)
-        .await?;
+    let search = Search::new(context, filter, None);
+    let first =
+        Export { search, caller, request: request::current(), entities, minor_units }.next(head).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"decisions.csv\""),
@@ -87,6 +90,8 @@ async fn export_decisions(
 struct Export {
     search: Search,
     caller: Caller,
+    /// The context for later pages, which are read after the handler has returned.
+    request: Option<RequestContext>,
     /// The entities that have a column.
     entities: BTreeSet<String>,
     /// Whether amounts are in minor units, by pack and policy.
@@ -163,7 +168,8 @@ impl HttpBody for Download {
             error.message
         })?;
         if let Some(rest) = rest {
-            self.0 = Some(Box::pin(offload::task(offload::run(rest.next(String::new())))));
+            let page = request::scope(rest.request.clone(), rest.next(String::new()));
+            self.0 = Some(Box::pin(offload::task(offload::run(page))));
         }
 
         Poll::Ready(Some(Ok(Frame::data(text.into()))))

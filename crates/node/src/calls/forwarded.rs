@@ -154,6 +154,14 @@ impl ReplySink for Sink {
         self.inner.cancellation()
     }
 
+    fn admit_system_call(&self, handle: i64) -> bool {
+        self.inner.admit_system_call(handle)
+    }
+
+    fn charge_system_call(&self, held_ns: u64) {
+        self.inner.charge_system_call(held_ns);
+    }
+
     fn buffer(&self) -> Vec<u8> {
         self.inner.buffer()
     }

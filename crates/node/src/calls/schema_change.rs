@@ -10,7 +10,7 @@ pub use builds::Backfill;
 
 use super::{
     CallError, forwarded, models,
-    request::{QueuedWork, RequestContext},
+    request::{self, Lane, QueuedWork, RequestContext},
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
@@ -544,7 +544,9 @@ impl SchemaChanges {
 pub async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, SchemaRejection> {
+    let slot = request::acquire_slot(Lane::Compile).await?;
     on_thread(move || {
+        let _slot = slot;
         lower_priority();
         work()
     })

@@ -6,12 +6,13 @@
 
 use super::{
     CallError,
+    request::{self, Admission, RequestContext},
     router::{AdmissionError, CallRouter},
 };
 use crate::runtime::mailbox::RunOn;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::{marker::PhantomData, sync::Arc, time::Duration};
+use std::{marker::PhantomData, mem::take, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tollgate_config::limits;
 use tollgate_engine::{
@@ -133,32 +134,82 @@ impl<'a> SystemCalls<'a> {
         CallHandle(index, PhantomData)
     }
 
-    /// Submits the calls in order, waiting only if a queue is full. `run_on` selects the thread that runs
-    /// them.
-    pub async fn submit(self, run_on: RunOn) -> Result<Pending, AdmissionError> {
+    /// Submits the calls in order, waiting if a queue is full. `run_on` selects the thread that runs them.
+    ///
+    /// In the [scope](request::scope) of a request, the calls count toward its user's share of the
+    /// partitions. They may then have to be submitted again, so this also waits for their results.
+    pub async fn submit(mut self, run_on: RunOn) -> Result<Pending, AdmissionError> {
+        let bytes = Bytes::from(take(&mut self.bytes));
+        let calls = take(&mut self.calls);
+        let results = CallResults(calls.iter().map(|_| None).collect());
+
+        let Some(request) = request::current().filter(|_| !self.essential) else {
+            return self.enqueue(bytes, calls, results, None, run_on).await;
+        };
+        let results = Box::pin(self.run_within_share(&request, bytes, calls, results, run_on)).await?;
+        Ok(Pending::ready(results))
+    }
+
+    async fn run_within_share(
+        &self,
+        request: &RequestContext,
+        bytes: Bytes,
+        mut calls: Vec<Call>,
+        mut results: CallResults,
+        run_on: RunOn,
+    ) -> Result<CallResults, AdmissionError> {
+        let registry = self.router.registry();
+        let is_read_only = calls.iter().all(|call| registry.get(call.procedure).procedure.read_only);
+
+        let mut turn = None;
+        loop {
+            let admission = Arc::new(Admission::new(request, results.0.len(), is_read_only));
+            let pending =
+                self.enqueue(bytes.clone(), calls.clone(), results, Some(admission.clone()), run_on);
+            results = pending.await?.results().await?;
+            drop(turn);
+
+            // A call of a deferred batch has succeeded if an earlier attempt of a forwarded request ran it.
+            calls.retain(|call| {
+                let index = call.handle as usize;
+                results.0[index].take_if(|result| result.is_err() && admission.was_deferred(index)).is_some()
+            });
+            if calls.is_empty() {
+                return Ok(results);
+            }
+
+            turn = request.wait_for_share().await;
+        }
+    }
+
+    /// Queues `calls`, whose replies will complete `results`.
+    async fn enqueue(
+        &self,
+        bytes: Bytes,
+        calls: Vec<Call>,
+        results: CallResults,
+        admission: Option<Arc<Admission>>,
+        run_on: RunOn,
+    ) -> Result<Pending, AdmissionError> {
         let router = self.router;
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
 
-        let (sender, results) = oneshot::channel();
         // Without calls, no reply would ever complete the collector.
-        if self.calls.is_empty() {
-            let _ = sender.send(CallResults(Vec::new()));
-            return Ok(Pending { results, waited: Duration::ZERO });
+        if calls.is_empty() {
+            return Ok(Pending::ready(results));
         }
 
-        let empty_results = (0..self.calls.len()).map(|_| None).collect();
-        let collected =
-            CollectedReplies { results: empty_results, remaining: self.calls.len(), sender: Some(sender) };
-        let sink = Arc::new(ReplyCollector(Mutex::new(collected)));
+        let (sender, receiver) = oneshot::channel();
+        let replies = CollectedReplies { results: results.0, remaining: calls.len(), sender: Some(sender) };
+        let sink = Arc::new(ReplyCollector { replies: Mutex::new(replies), admission });
 
         let received_us = clock::stopwatch_us();
         let before = clock::now();
-        let bytes = Bytes::from(self.bytes);
         let shortage = if self.essential { None } else { router.shortage() };
-        router.submit(Batch { sink, received_us, bytes, calls: self.calls, shortage }, run_on).await?;
-        Ok(Pending { results, waited: before.elapsed() })
+        router.submit(Batch { sink, received_us, bytes, calls, shortage }, run_on).await?;
+        Ok(Pending { results: receiver, waited: before.elapsed() })
     }
 
     /// Appends `call`, runs the batch, and returns the result of that call.
@@ -221,6 +272,12 @@ pub struct Pending {
 }
 
 impl Pending {
+    fn ready(results: CallResults) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let _ = sender.send(results);
+        Pending { results: receiver, waited: Duration::ZERO }
+    }
+
     pub async fn results(self) -> Result<CallResults, AdmissionError> {
         // A sink is dropped without a reply only during shutdown.
         self.results.await.map_err(|_| AdmissionError::Stopping)
@@ -260,7 +317,11 @@ impl CallResults {
 
 /// A collector for the replies to a batch. The handle of each call is its index. Latency is not recorded,
 /// because the calls are parts of larger requests.
-struct ReplyCollector(Mutex<CollectedReplies>);
+struct ReplyCollector {
+    replies: Mutex<CollectedReplies>,
+    /// `None` if the calls count toward no user's share.
+    admission: Option<Arc<Admission>>,
+}
 
 struct CollectedReplies {
     results: Vec<Option<CallResult>>,
@@ -278,8 +339,18 @@ impl CollectedReplies {
 }
 
 impl ReplySink for ReplyCollector {
+    fn admit_system_call(&self, handle: i64) -> bool {
+        self.admission.as_ref().is_none_or(|admission| admission.admit(handle as usize))
+    }
+
+    fn charge_system_call(&self, held_ns: u64) {
+        if let Some(admission) = &self.admission {
+            admission.charge(Duration::from_nanos(held_ns));
+        }
+    }
+
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
-        let mut collected = self.0.lock();
+        let mut collected = self.replies.lock();
         for (handle, failure) in failed {
             collected.put(handle, Err(failure));
         }
@@ -307,7 +378,7 @@ impl ReplySink for ReplyCollector {
             && let Some(sender) = collected.sender.take()
         {
             // The caller may have been canceled.
-            let _ = sender.send(CallResults(std::mem::take(&mut collected.results)));
+            let _ = sender.send(CallResults(take(&mut collected.results)));
         }
     }
 }

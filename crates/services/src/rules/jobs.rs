@@ -27,9 +27,12 @@ use tollgate_analysis::{
     schedule::Turns,
 };
 use tollgate_node::{
-    calls::{models, system},
+    calls::{
+        models,
+        request::{self, RequestContext},
+        system,
+    },
     runtime::executors::READ_SNAPSHOT_TIMEOUT,
-    security::Caller,
 };
 use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
@@ -91,8 +94,8 @@ pub struct ScheduledRunResult {
 /// The context of a running job, owned by its thread.
 pub struct Job {
     service: Arc<RulesService>,
-    /// The user who started the job. Revoking their permissions stops it.
-    caller: Option<Caller>,
+    /// The request that started the job. Revoking its user's permissions stops the job.
+    request: Option<RequestContext>,
     runtime: tokio::runtime::Handle,
     /// Sends a progress update, and returns whether anyone still waits for the job.
     send_progress: Box<dyn Fn(JobProgress) -> bool>,
@@ -161,19 +164,6 @@ impl Scratch for JobScratch {
     }
 }
 
-/// Calls a system procedure from the network thread. Holding an executor on a job's low-priority thread would
-/// cause priority inversion.
-fn call<C: SystemCall<Answer: Send> + Send>(
-    runtime: &tokio::runtime::Handle,
-    service: &RulesService,
-    call: C,
-) -> Result<C::Answer> {
-    let router = service.router.clone();
-    let (reply, result) = oneshot::channel();
-    runtime.spawn(async move { drop(reply.send(system::call(&router, None, call).await)) });
-    Ok(result.blocking_recv()??)
-}
-
 impl Job {
     /// Returns whether the job must stop growing, so that the node does not reject writes. Caches and
     /// unflushed rows give way when a job needs their memory.
@@ -196,11 +186,11 @@ impl Job {
     /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
     pub fn start<T: Send + 'static>(
         service: &Arc<RulesService>,
-        caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<T> + Send + 'static,
     ) -> std::io::Result<mpsc::Receiver<JobEvent<T>>> {
         let service = service.clone();
         let runtime = tokio::runtime::Handle::current();
+        let request = request::current();
         let (events, receiver) = mpsc::channel(4);
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
             leave_inherited_cpu();
@@ -214,7 +204,7 @@ impl Job {
             });
             let mut job = Job {
                 service,
-                caller,
+                request,
                 runtime,
                 send_progress,
                 throttle,
@@ -226,6 +216,10 @@ impl Job {
             };
 
             let result = DiskError::catch(|| work(&mut job)).unwrap_or_else(|error| Err(error.into()));
+            if let Some(request) = &job.request {
+                request.add_cpu_time(clock::thread_time());
+            }
+
             // The client may have disconnected.
             let _ = events.blocking_send(JobEvent::End(result));
         })?;
@@ -238,7 +232,7 @@ impl Job {
         service: &Arc<RulesService>,
         work: impl FnOnce(&mut Job) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let mut events = Job::start(service, None, work)?;
+        let mut events = Job::start(service, work)?;
         loop {
             match events.recv().await {
                 Some(JobEvent::Progress(_)) => {}
@@ -249,8 +243,8 @@ impl Job {
     }
 
     fn check_revoked(&self) -> Result<(), Abort> {
-        let Some(caller) = &self.caller else { return Ok(()) };
-        caller.check_revoked().map_err(|denial| Abort::user(denial.to_string()))
+        let Some(request) = &self.request else { return Ok(()) };
+        request.caller().check_revoked().map_err(|denial| Abort::user(denial.to_string()))
     }
 
     /// Sends a progress event. Fails if the receiver was dropped or the caller's permissions were revoked.
@@ -292,9 +286,25 @@ impl Job {
         Rc::new(JobScratch { service, buffer_bytes, throttle })
     }
 
-    fn call<C: SystemCall<Answer: Send> + Send>(&self, request: C) -> Result<C::Answer> {
+    /// Returns a function that calls a system procedure from the network thread. Holding an executor on the
+    /// job's low-priority thread would cause priority inversion.
+    fn submitter<C: SystemCall<Answer: Send> + Send>(&self) -> impl Fn(C) -> Result<C::Answer> + use<C> {
+        let runtime = self.runtime.clone();
+        let router = self.service.router.clone();
+        let request = self.request.clone();
+
+        move |call| {
+            let router = router.clone();
+            let (reply, result) = oneshot::channel();
+            let submit = async move { drop(reply.send(system::call(&router, None, call).await)) };
+            runtime.spawn(request::scope(request.clone(), submit));
+            Ok(result.blocking_recv()??)
+        }
+    }
+
+    fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
         self.check_revoked()?;
-        call(&self.runtime, &self.service, request)
+        self.submitter()(call)
     }
 
     /// Backtests `candidate` over `period`. If it has no files, each event is evaluated with the rules that

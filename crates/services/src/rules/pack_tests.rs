@@ -9,6 +9,7 @@ use tollgate_casework::decisions::RulesetFind;
 use tollgate_config::limits;
 use tollgate_node::{
     calls::{
+        request::{Lane, acquire_slot},
         schema_change::{SchemaRejection, run_in_background},
         system,
     },
@@ -56,12 +57,10 @@ pub async fn outcomes(
     service: &Arc<RulesService>,
     pack: PackDef,
 ) -> Result<Vec<CaseOutcome>, SchemaRejection> {
-    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-    let permit = RUNNING.lock().await;
+    let slot = acquire_slot(Lane::Compile).await?;
     let registry = service.router.registry();
     let outcome = Job::run_to_completion(service, move |job| {
-        let _permit = permit;
+        let _slot = slot;
         match SchemaChange::by_pack(&registry, &pack, 0) {
             Ok((change, _)) => run(job, &registry.bind(change.after().clone()), &pack).map(Ok),
             Err(error) => Ok(Err(error.into())),

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use tollgate_casework::{HistoricalPack, HistoricalPackError, decisions::RulesetFind};
 use tollgate_node::calls::{
     CallError, models,
-    router::CallRouter,
+    request::{Lane, SlotError, run_blocking},
+    router::{AdmissionError, CallRouter},
     schema_change::{SchemaRejection, run_in_background},
     system,
 };
@@ -34,7 +35,7 @@ pub enum LoadError {
     #[error("the stored rules no longer compile: {0}")]
     Compile(HistoricalPackError),
     #[error(transparent)]
-    Panic(#[from] tokio::task::JoinError),
+    Slot(#[from] SlotError),
 }
 
 /// Loads and compiles a stored ruleset, then applies `work` to it on a blocking thread.
@@ -53,7 +54,7 @@ pub async fn compile<T: Send + 'static>(
     };
 
     let compiled =
-        tokio::task::spawn_blocking(move || HistoricalPack::compile(&stored, &pack).map(work)).await;
+        run_blocking(Lane::Compile, move || HistoricalPack::compile(&stored, &pack).map(work)).await;
     compiled?.map_err(LoadError::Compile)
 }
 
@@ -93,6 +94,9 @@ impl HistoricalExposures {
         let exposures = compile(router, version.clone(), |pack| pack.exposures().map(Arc::new).collect());
         let exposures: Exposures = match exposures.await {
             Err(LoadError::Call(error)) => return Err(error),
+            Err(LoadError::Slot(SlotError::Busy | SlotError::Interrupted(_))) => {
+                return Err(AdmissionError::Busy.into());
+            }
             outcome => outcome.unwrap_or_default(),
         };
 

@@ -4,15 +4,23 @@
 //! can the request obtain a thread ([`RequestContext::run`]), partitions ([`RequestContext::transact`]) or a
 //! budget ([`RequestContext::monitor`]). Each of these measures the work, and ends it when a limit is
 //! reached.
+//!
+//! HTTP handlers run in the [`scope`] of their context, so their system calls and [`run_blocking`] are subject
+//! to the user's shares without the handler doing anything.
 
+mod shares;
 mod slots;
 mod transaction;
 
-pub use slots::{Lane, SlotError, run_at_low_priority};
+pub(super) use shares::Admission;
+pub use slots::{Lane, Slot, SlotError, run_at_low_priority};
 pub(super) use transaction::QueuedWork;
 pub use transaction::{Access, Monitor, TransactionOptions};
 
-use super::router::CallRouter;
+use super::{
+    CallError,
+    router::{AdmissionError, CallRouter},
+};
 use crate::security::Caller;
 use parking_lot::Mutex;
 use slots::Slots;
@@ -42,13 +50,52 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The CPU time from which a request is logged.
 const EXPENSIVE: Duration = Duration::from_secs(5);
 
+/// A limit that is never reached, but is small enough to compute a deadline from.
+const UNLIMITED: Duration = Duration::from_millis(u32::MAX as u64);
+
+tokio::task_local! {
+    static CURRENT: Option<RequestContext>;
+}
+
+/// Runs `work` on behalf of `request`. A task that continues a request must inherit its scope.
+pub fn scope<F: Future>(request: Option<RequestContext>, work: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(request, work)
+}
+
+/// Returns the request of the enclosing [`scope`], or `None` in a task that the server started itself.
+pub fn current() -> Option<RequestContext> {
+    CURRENT.try_with(Clone::clone).ok().flatten()
+}
+
+/// Like [`RequestContext::run`], for the current request if there is one.
+pub async fn run_blocking<T: Send + 'static>(
+    lane: Lane,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, SlotError> {
+    match current() {
+        Some(request) => request.run(lane, work).await,
+        None => Ok(tokio::task::spawn_blocking(work).await?),
+    }
+}
+
+/// Waits for a slot for the current request, if there is one. Use it for work that needs a dedicated thread.
+///
+/// # Errors
+///
+/// Fails if too many requests are waiting.
+pub async fn acquire_slot(lane: Lane) -> Result<Option<Slot>, CallError> {
+    let Some(request) = current() else { return Ok(None) };
+    let slot = request.0.resources.slots[lane as usize].acquire(request.user()).await;
+    slot.map(Some).map_err(|_| AdmissionError::Busy.into())
+}
+
 /// The resources that the requests of a node share.
 pub struct RequestResources {
     router: Arc<CallRouter>,
     memory_pool: MemoryPool,
     /// The slots of each [`Lane`].
-    slots: [Arc<Slots>; 3],
-    shares: transaction::Shares,
+    slots: [Arc<Slots>; 4],
+    shares: shares::Shares,
     /// The value of `limits.sql_timeout_ms`.
     timeout_max: Duration,
     /// The value of `limits.sql_blocking_ms`.
@@ -57,17 +104,13 @@ pub struct RequestResources {
 
 impl RequestResources {
     pub fn new(router: Arc<CallRouter>, memory_pool: MemoryPool, limits: &Limits) -> RequestResources {
-        // Even an unlimited time must be small enough to compute a deadline from.
-        let duration = |ms: u64| {
-            let ms = u32::try_from(ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
-            Duration::from_millis(ms.into())
-        };
+        let duration = |ms: u64| if ms == 0 { UNLIMITED } else { Duration::from_millis(ms).min(UNLIMITED) };
 
         RequestResources {
             router,
             memory_pool,
             slots: Default::default(),
-            shares: transaction::Shares::default(),
+            shares: shares::Shares::default(),
             timeout_max: duration(limits.sql_timeout_ms),
             blocking_max: duration(limits.sql_blocking_ms),
         }
@@ -93,6 +136,8 @@ struct Shared {
     caller: Caller,
     /// The caller's timeout, which includes all waiting.
     timeout: Option<Duration>,
+    /// The server's limit on the running time.
+    running_max: Duration,
     cancellation: Cancellation,
     timer: Mutex<Timer>,
     cpu_us: AtomicU64,
@@ -122,11 +167,29 @@ impl RequestContext {
         timeout: Option<Duration>,
         cancellation: &Cancellation,
     ) -> RequestContext {
+        let running_max = timeout.unwrap_or(QUERY_MAX).min(resources.timeout_max);
+        Self::start(resources, caller, timeout, running_max, cancellation.clone())
+    }
+
+    /// Starts a request to which the SQL timeouts do not apply, such as a search or a backtest. Only front
+    /// ends may call this.
+    pub fn without_deadline(resources: &Arc<RequestResources>, caller: &Caller) -> RequestContext {
+        Self::start(resources, caller, None, UNLIMITED, Cancellation::default())
+    }
+
+    fn start(
+        resources: &Arc<RequestResources>,
+        caller: &Caller,
+        timeout: Option<Duration>,
+        running_max: Duration,
+        cancellation: Cancellation,
+    ) -> RequestContext {
         RequestContext(Arc::new(Shared {
             resources: resources.clone(),
             caller: caller.clone(),
             timeout,
-            cancellation: cancellation.clone(),
+            running_max,
+            cancellation,
             timer: Mutex::new(Timer::start()),
             cpu_us: AtomicU64::new(0),
             peak_bytes: AtomicUsize::new(0),
@@ -158,15 +221,10 @@ impl RequestContext {
         self.0.timer.lock().excluded += pause;
     }
 
-    /// Returns the server's limit on the running time.
-    fn running_max(&self) -> Duration {
-        self.0.timeout.unwrap_or(QUERY_MAX).min(self.0.resources.timeout_max)
-    }
-
     /// Returns the time from the start to the deadline.
     fn time_limit(&self) -> Duration {
         let excluded = self.0.timer.lock().excluded;
-        (self.running_max() + excluded).min(self.0.timeout.unwrap_or(Duration::MAX))
+        (self.0.running_max + excluded).min(self.0.timeout.unwrap_or(Duration::MAX))
     }
 
     fn elapsed(&self) -> Duration {
@@ -204,7 +262,7 @@ impl RequestContext {
 
     fn timeout_error(&self) -> SqlError {
         let seconds = self.time_limit().as_secs_f64();
-        let setting = if self.running_max() < self.0.timeout.unwrap_or(QUERY_MAX) {
+        let setting = if self.0.running_max < self.0.timeout.unwrap_or(QUERY_MAX) {
             "the server's limits.sql_timeout_ms"
         } else {
             "statement_timeout or the request's timeout"
@@ -296,7 +354,8 @@ impl RequestContext {
         outcome
     }
 
-    fn add_cpu_time(&self, time: Duration) {
+    /// Records CPU time that a thread has spent on this request.
+    pub fn add_cpu_time(&self, time: Duration) {
         self.0.cpu_us.fetch_add(time.as_micros() as u64, Relaxed);
     }
 }

@@ -20,6 +20,8 @@ pub enum Lane {
     Plan,
     /// Table scans and other slow work.
     Query,
+    /// Compiling, comparing and testing rules.
+    Compile,
 }
 
 /// The reason that work produced no result.
@@ -52,7 +54,7 @@ struct State {
 }
 
 /// A slot, which is released when it is dropped.
-pub(super) struct Slot {
+pub struct Slot {
     slots: Arc<Slots>,
     user: String,
 }

@@ -1,12 +1,11 @@
 //! Transactions of a request, and the limits on how long they hold partitions.
 //!
-//! A transaction has a fixed work limit. While the node serves procedure calls, two measured limits apply
-//! too: the CPU time for which one transaction blocks them, and each user's share of the partitions' time.
+//! A transaction has a fixed work limit. While the node serves procedure calls, the CPU time for which it
+//! blocks them is limited too.
 
-use super::{RequestContext, with_work_limit};
+use super::{RequestContext, scope, with_work_limit};
 use crate::calls::{CallError, system};
 use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
 use std::{
     cell::RefCell,
     pin::pin,
@@ -15,7 +14,7 @@ use std::{
         Arc,
         atomic::{AtomicU8, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tollgate_engine::{call::PartitionId, failure::FailureKind};
 use tollgate_procedures::{
@@ -28,19 +27,6 @@ use tollgate_scalar::{
 };
 use tollgate_storage::Store;
 use tollgate_sys::clock;
-
-/// The part of each transaction that does not count toward its user's share. Planning takes about as long,
-/// so such short transactions cannot pile up in front of the partitions.
-const FREE_TIME: Duration = Duration::from_micros(100);
-
-/// The time for which a user who was idle may hold partitions without a pause.
-const BURST: Duration = Duration::from_millis(10);
-
-/// The longest pause between a user's transactions.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-
-/// The time after a procedure call for which the node counts as serving calls.
-const SERVING_US: u64 = 1_000_000;
 
 /// The CPU time up to which a transaction's state is small enough to free on the network thread.
 const SMALL: Duration = Duration::from_millis(1);
@@ -110,36 +96,6 @@ impl QueuedWork {
     }
 }
 
-/// The users who have recently held partitions. Each may do so for half of the time.
-#[derive(Default)]
-pub(super) struct Shares(Mutex<FxHashMap<String, Share>>);
-
-#[derive(Clone)]
-struct Share {
-    /// The time from which the user's next transaction may start.
-    resume_at: Instant,
-    /// The queue of the user's deferred transactions.
-    turn: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl Shares {
-    /// Returns the share of a user who has to pause.
-    fn exceeded(&self, user: &str, now: Instant) -> Option<Share> {
-        self.0.lock().get(user).filter(|share| share.resume_at > now).cloned()
-    }
-
-    /// Records that a user has held partitions for the time `held` until `now`.
-    fn charge(&self, user: &str, held: Duration, now: Instant) {
-        let earliest = now.checked_sub(held + BURST).unwrap_or(now);
-        let mut shares = self.0.lock();
-        shares.retain(|_, share| share.resume_at > earliest || Arc::strong_count(&share.turn) > 1);
-
-        let share =
-            shares.entry(user.to_string()).or_insert(Share { resume_at: earliest, turn: Arc::default() });
-        share.resume_at = (share.resume_at.max(earliest) + 2 * held).min(now + PAUSE_MAX);
-    }
-}
-
 /// The state that a request shares with its transaction.
 struct Progress<T> {
     queued: Arc<QueuedWork>,
@@ -148,8 +104,6 @@ struct Progress<T> {
     cpu_time: Option<Duration>,
     /// The reply to a call carries only row counts or a message, so the result takes this path.
     result: Option<Result<T, SqlError>>,
-    /// Set if the transaction did not run because its user had exceeded their share.
-    deferral: Option<Share>,
 }
 
 struct RequestTask<T, F> {
@@ -181,14 +135,13 @@ impl RequestContext {
             submitted_us: clock::stopwatch_us(),
             cpu_time: None,
             result: None,
-            deferral: None,
         }));
         let registry = self.0.resources.router.registry();
         let task = RequestTask { request: self.clone(), options, progress: progress.clone(), work };
         let ticket = registry.tasks().put(task);
 
         let queued = progress.lock().queued.clone();
-        let reply = queued.outcome(self.submit(options, ticket.number(), &progress));
+        let reply = queued.outcome(scope(Some(self.clone()), self.call_task(options, ticket.number())));
         let reply = if options.access == Access::Read {
             tokio::time::timeout(self.remaining(), reply).await.unwrap_or_else(|_| Err(self.timeout_error()))
         } else {
@@ -213,32 +166,6 @@ impl RequestContext {
             }
             (Ok(Err(error)), _) => Err(error),
             (Ok(Ok(())), None) => Err(CallError::Failed(crate::peers::ticket::response_lost())),
-        }
-    }
-
-    /// Calls a task until it is no longer deferred.
-    async fn submit<T>(
-        &self,
-        options: TransactionOptions,
-        number: i64,
-        progress: &Mutex<Progress<T>>,
-    ) -> Result<(), CallError> {
-        let mut turn = None;
-        loop {
-            let reply = self.call_task(options, number).await;
-            let Some(share) = progress.lock().deferral.take() else { return reply };
-
-            // Only one of the deferred transactions retries at a time.
-            let deferred = clock::now();
-            if turn.is_none() {
-                turn = Some(share.turn.lock_owned().await);
-            }
-            while let Some(share) = self.0.resources.shares.exceeded(self.user(), clock::now()) {
-                tokio::time::sleep_until(share.resume_at.into()).await;
-            }
-
-            self.exclude_wait(deferred.elapsed());
-            progress.lock().submitted_us = clock::stopwatch_us();
         }
     }
 
@@ -295,26 +222,18 @@ impl RequestContext {
     }
 }
 
-/// A guard that charges the time for which a transaction holds its partitions, even if it is interrupted.
-struct Hold<'a, T> {
+/// A guard that records the CPU time of a transaction, even if it is interrupted.
+struct CpuTimer<'a, T> {
     request: &'a RequestContext,
     progress: &'a Mutex<Progress<T>>,
-    started_us: u64,
     cpu_before: Duration,
 }
 
-impl<T> Drop for Hold<'_, T> {
+impl<T> Drop for CpuTimer<'_, T> {
     fn drop(&mut self) {
         let cpu_time = clock::thread_time().saturating_sub(self.cpu_before);
         self.progress.lock().cpu_time = Some(cpu_time);
         self.request.add_cpu_time(cpu_time);
-
-        let resources = &self.request.0.resources;
-        if cpu_time > FREE_TIME
-            && resources.router.has_calls_since(self.started_us.saturating_sub(SERVING_US))
-        {
-            resources.shares.charge(self.request.user(), cpu_time.saturating_sub(FREE_TIME), clock::now());
-        }
     }
 }
 
@@ -333,12 +252,8 @@ where
         };
         self.request.check()?;
 
-        let _hold = Hold {
-            request: &self.request,
-            progress: &self.progress,
-            started_us: clock::stopwatch_us(),
-            cpu_before: clock::thread_time(),
-        };
+        let _timer =
+            CpuTimer { request: &self.request, progress: &self.progress, cpu_before: clock::thread_time() };
 
         // The statements and the store report to the same monitor. Only the statements know the memory usage.
         let mut monitor = self.request.transaction_monitor(self.options.rows_max, submitted_us);
@@ -365,16 +280,7 @@ where
     F: FnMut(&mut [&mut Store], Monitor<'_>) -> Result<(T, Vec<i64>), SqlError> + Send,
 {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        // The share is checked only now, because a client can submit many transactions before one is charged.
-        let mut progress = self.progress.lock();
-        progress.result = None;
-        if progress.cpu_time.is_none()
-            && let Some(share) = self.request.0.resources.shares.exceeded(self.request.user(), clock::now())
-        {
-            progress.deferral = Some(share);
-            return Err(Abort::Statement("the transaction was deferred".to_string()));
-        }
-        drop(progress);
+        self.progress.lock().result = None;
 
         let (result, reply) = match (self.execute(stores), self.options.access) {
             (Ok((value, _)), Access::Trial) => {
@@ -391,34 +297,5 @@ where
 
     fn is_preemptible(&self) -> bool {
         self.options.access != Access::Read
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_user_holds_partitions_for_half_of_the_time() {
-        let shares = Shares::default();
-        let transaction = Duration::from_millis(2);
-        let start = clock::now();
-
-        let mut now = start;
-        for _ in 0..1_000 {
-            now = shares.exceeded("analyst", now).map_or(now, |share| share.resume_at) + transaction;
-            shares.charge("analyst", transaction, now);
-            assert!(shares.exceeded("application", now).is_none());
-        }
-
-        assert!((3_980..=4_000).contains(&(now - start).as_millis()), "{:?}", now - start);
-    }
-
-    #[test]
-    fn the_pause_after_a_long_transaction_is_limited() {
-        let shares = Shares::default();
-        let now = clock::now() + Duration::from_secs(60);
-        shares.charge("analyst", Duration::from_secs(9), now);
-        assert_eq!(shares.exceeded("analyst", now).unwrap().resume_at, now + PAUSE_MAX);
     }
 }

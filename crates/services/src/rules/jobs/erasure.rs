@@ -100,13 +100,10 @@ impl Job {
         let pack = active_pack(&registry, pack)?;
         let history = HistorySnapshot::new(&views, self.scratch());
 
-        let runtime = self.runtime.clone();
-        let service = self.service.clone();
+        let submit = self.submitter();
         let mut failure = None;
-        let mut delete = |call: Erase| {
-            super::call(&runtime, &service, call)
-                .map_err(|error| Abort::user(failure.insert(error).to_string()))
-        };
+        let mut delete =
+            |call: Erase| submit(call).map_err(|error| Abort::user(failure.insert(error).to_string()));
 
         let subject = (entity.as_str(), key.as_str());
         erasure::run(&history, registry.policies(), pack, subject, clock::wall_us(), &mut delete, self)
