@@ -107,6 +107,32 @@ fn event_table_with_a_key_and_a_view_moves_to_disk() {
 }
 
 #[test]
+fn constraints_are_added_to_a_large_table_during_flushes() {
+    let sections = "[snapshot]\ninline_bytes = 0\n[limits]\nschema_change_disk_rows = 5\n";
+    let server = Server::with(&Settings { sections, ..settings() });
+    let alter = |action: &str| server.http_sql(&format!("ALTER TABLE pays {action}"));
+    deploy(&server);
+    assert_eq!(alter("ADD COLUMN n INTEGER DEFAULT 1").status, 200);
+    pay(&server, 0..20);
+    snapshot(&server);
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for id in 20..25 {
+                pay(&server, id..id + 1);
+                snapshot(&server);
+            }
+        });
+
+        assert!(alter("ADD CHECK (id > 0)").body.contains("violates check constraint"));
+        for reply in ["ADD CHECK (id >= 0)", "ALTER COLUMN n SET NOT NULL"].map(alter) {
+            assert_eq!(reply.status, 200, "{}", reply.body);
+        }
+    });
+    assert_rows(&server, "pays", 25);
+}
+
+#[test]
 fn writes_and_procedures_are_limited_in_their_disk_reads() {
     let sections = "[snapshot]\ninline_bytes = 0\n[limits]\ntransaction_disk_rows = 20\n";
     let mut server = Server::with(&Settings { sections, ..settings() });

@@ -90,6 +90,28 @@ fn bulk_loads_and_new_constraints_are_checked_without_holding_partitions() {
     });
 }
 
+#[test]
+fn a_schema_change_that_blocks_calls_is_rolled_back() {
+    under_attack_with("[snapshot]\ninline_bytes = 0\n[limits]\nsql_blocking_ms = 20", |server| {
+        let mut client = PostgresClient::connect(server.postgres);
+        client.query("SET statement_timeout = 0");
+        client.query("CREATE TABLE notes (k int PRIMARY KEY, note varchar(50000 bytes)) TIERED");
+        client.query("PARTITION TABLE notes ON COLUMN k");
+        for k in 0..100 {
+            let insert = format!("CALL \"NOTES.insert\"({k}, repeat('ä', 20000))");
+            assert_like(&client.query(&insert), "…C CALL; Z I");
+        }
+        assert_eq!(server.post("/api/v1/admin/snapshot", "{}").status, 200);
+
+        // The transaction adds the rows on disk to a view.
+        let slow = ["upper(lower(note)) <> note"; 6].join(" AND ");
+        let view = format!("CREATE VIEW v AS SELECT k, count(*) AS n FROM notes WHERE {slow} GROUP BY k");
+        assert_like(&client.query(&view), "E 54000: …repeat the schema change…limits.sql_blocking_ms…");
+        assert_like(&client.query("SELECT * FROM v"), "E 42P01…");
+        assert_count(&mut client, "notes", 100);
+    });
+}
+
 /// Repeats `request` on several threads until the server has deferred some of its calls in favor of taps.
 fn repeat_until_deferred(server: &Server, request: impl Fn(usize) + Sync) {
     let deferrals = || server.log().matches("resuming deferred calls").count();

@@ -89,6 +89,8 @@ pub struct Config {
     /// Rule pack directories.
     #[serde(deserialize_with = "units::paths")]
     pub packs: Vec<PathBuf>,
+    /// Whether changed schemas and packs may delete or orphan stored data at startup.
+    pub allow_breaking_changes: bool,
     /// Whether a rule change on a running server requires a second user's approval.
     pub four_eyes: bool,
     /// File that contains the token key. Empty if unused.
@@ -98,6 +100,8 @@ pub struct Config {
     pub token_key_command: String,
     #[serde(deserialize_with = "units::milliseconds")]
     pub token_key_timeout_ms: u64,
+    /// The encrypted data key of another database, whose tokens this one shares. Empty if unused.
+    pub token_data_key: String,
     /// Partition count, fixed when the database is created.
     pub partitions: u16,
     /// Number of executor threads. 0 selects three quarters of the CPU cores, rounded up.
@@ -186,7 +190,7 @@ pub struct Limits {
     /// The longest timeout that a client can set for an ad hoc SQL statement. 0 means no limit.
     #[serde(deserialize_with = "units::milliseconds")]
     pub sql_timeout_ms: u64,
-    /// CPU time for which an ad hoc SQL transaction can keep procedure calls waiting. 0 means no limit.
+    /// CPU time for which ad hoc SQL or DDL can keep procedure calls waiting. 0 means no limit.
     #[serde(deserialize_with = "units::milliseconds")]
     pub sql_blocking_ms: u64,
     /// Maximum rows that a schema change can read from disk while it blocks all calls. 0 means no limit.
@@ -281,10 +285,12 @@ impl Default for Config {
             compiled_schemas: CompiledSchemas::Enabled,
             schema: Vec::new(),
             packs: Vec::new(),
+            allow_breaking_changes: false,
             four_eyes: false,
             token_key_file: PathBuf::new(),
             token_key_command: String::new(),
             token_key_timeout_ms: 30_000,
+            token_data_key: String::new(),
             partitions: 4,
             executors: 0,
             network_threads: 0,

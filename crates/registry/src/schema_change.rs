@@ -349,6 +349,12 @@ impl SchemaChange {
         self.prepared.first().is_some_and(|prepared| lock(prepared).needs_snapshots())
     }
 
+    /// Returns a function that calls [`Preparation::validate_writes`] for a partition.
+    pub fn validate_writes(&self, partition: u16) -> impl FnOnce(&mut Store) + Send + use<> {
+        let preparation = self.prepared[usize::from(partition)].clone();
+        move |store| lock(&preparation).validate_writes(store)
+    }
+
     /// Processes a read snapshot of a partition and returns the number of rows processed.
     ///
     /// The first call processes all rows, and later calls only those that changed since the previous
@@ -482,6 +488,7 @@ impl Task for SchemaChange {
         }
 
         holders::move_entries(stores, &self.policies_before, &self.after.policies())?;
+        lists::check_new_tokens(stores[0], &self.policies_before, &self.after.policies())?;
         lists::deploy(stores, &self.rules.lists, self.now_us)?;
         backfill::schedule(&self.after.policies(), stores, &self.before, self.staged.inline_rows_max)?;
         Ok(vec![0])

@@ -94,7 +94,7 @@ impl Core {
             executors.clone(),
             replication.clone(),
             board.clone(),
-            config.limits.schema_change_disk_rows,
+            &config.limits,
         ));
 
         Ok(Core {

@@ -29,6 +29,9 @@ impl Store {
             "pending changes must be rolled back or released before applying effects"
         );
 
+        // Only the leader that prepares a catalog change validates writes for it.
+        self.pending_validations.clear();
+
         // The effects are already committed, so applying them records neither undo entries nor new effects.
         self.is_recording = false;
         let result = self.apply_all(effects);

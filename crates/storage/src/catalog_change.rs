@@ -9,6 +9,7 @@ use crate::{
     conversion::{Conversion, Order, Part},
     effect,
     index::Index,
+    meter,
     shape::{Shape, shapes},
     table::{Body, Table, index_definitions},
     tier::Direction,
@@ -191,7 +192,7 @@ impl Store {
         next: NextCatalog,
         now_us: i64,
         prebuilt: BTreeMap<TableId, StoredTable>,
-        validations: &[TableValidation],
+        validations: &[Arc<TableValidation>],
     ) -> Result<(), CatalogChangeError> {
         // Skip the check during replay, because the leader has already made it.
         if self.is_recording {
@@ -278,6 +279,8 @@ impl Store {
         mut prebuilt: BTreeMap<TableId, StoredTable>,
         switch: Switch,
     ) -> Result<BTreeMap<TableId, StoredTable>, CatalogChangeError> {
+        self.pending_validations.clear();
+
         // Fast path: most deployments change only rules, and calls are blocked in the meantime.
         if prebuilt.is_empty() && catalog.tables == self.catalog.tables {
             self.catalog = catalog;
@@ -517,7 +520,8 @@ pub(crate) fn keeps_groups(before: &Catalog, after: &Catalog, id: TableId) -> bo
     }
 
     let conversion = Conversion::new(source, before.table(source), after.table(source), 0);
-    !conversion.parts.iter().any(|part| matches!(part, Part::Value { .. }))
+    rows_migration(Some(before.table(source)), after.table(source)) == RowsMigration::Keep
+        || !conversion.parts.iter().any(|part| matches!(part, Part::Value { .. }))
 }
 
 /// Adds rows of its source table to a materialized view that is being built.
@@ -527,6 +531,7 @@ pub(crate) fn fill_view<'r>(
     rows: impl Iterator<Item = RowCow<'r>>,
 ) -> Result<(), WriteError> {
     for row in rows {
+        meter::charge_row(row.row());
         view.add_unchecked(row.row()).map_err(|error| error.for_view(id))?;
     }
 
@@ -589,13 +594,18 @@ fn build_index(
     body: &Body,
     pause: &mut dyn FnMut(),
 ) -> Result<Index, WriteError> {
+    let mut step = |row: RowRef<'_>| {
+        pause();
+        meter::charge_row(row);
+    };
+
     let mut index = new_index(definition, position);
     match (body, index.unique) {
-        (Body::Rows(rows), _) => index.fill(rows.rows.pages.iter().inspect(|_| pause())),
+        (Body::Rows(rows), _) => index.fill(rows.rows.pages.iter().inspect(|(_, row)| step(*row))),
         // Duplicates with the same key and timestamp would share an entry, so a bulk load would miss them.
         (Body::History(history), Some(key)) => {
             for row in history.keys().flatten() {
-                pause();
+                step(row);
                 if index.has_conflict(row, None) {
                     return Err(WriteError::Duplicate { table: id, key });
                 }
@@ -603,7 +613,7 @@ fn build_index(
             }
         }
         (Body::History(history), None) => {
-            index.fill(history.keys().flatten().map(|row| (0, row)).inspect(|_| pause()))
+            index.fill(history.keys().flatten().map(|row| (0, row)).inspect(|(_, row)| step(*row)))
         }
         _ => unreachable!("only tables have indexes"),
     }
@@ -649,13 +659,14 @@ fn add_row(table: &mut Table, id: TableId, row: RowRef<'_>) -> Result<(), Catalo
     if is_added { Ok(()) } else { Err(WriteError::Full { table: id }.into()) }
 }
 
-/// Returns whether rows stored under `old` are valid under `new` without being rewritten.
+/// Returns whether rows stored under `old` can stay in place under `new`, provided that they pass validation.
 fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
     let organization_of = |table: &TableDef| match table.kind {
         TableKind::Table(organization) => Some(organization),
         _ => None,
     };
     let key = |table: &TableDef| table.primary_key.as_ref().map(|key| key.columns.clone());
+    let is_validated = organization_of(old).is_some();
 
     old.is_view() == new.is_view()
         && old.is_stream() == new.is_stream()
@@ -664,7 +675,7 @@ fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
         && old.partition_column == new.partition_column
         && key(old) == key(new)
         && old.columns.iter().zip(&new.columns).all(|(old, new)| {
-            old.name == new.name && (!old.nullable || new.nullable) && is_widening(new, old)
+            old.name == new.name && (is_validated || !old.nullable || new.nullable) && is_widening(new, old)
         })
 }
 

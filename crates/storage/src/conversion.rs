@@ -77,6 +77,11 @@ impl<'a> Conversion<'a> {
         Conversion { table, old, new, parts }
     }
 
+    /// Restores a conversion that was planned earlier.
+    pub(crate) fn from_parts(table: TableId, old: &'a TableDef, new: &'a TableDef, parts: Vec<Part>) -> Self {
+        Conversion { table, old, new, parts }
+    }
+
     pub(crate) fn table(&self) -> TableId {
         self.table
     }
@@ -125,6 +130,8 @@ impl<'a> Conversion<'a> {
         row: RowRef<'_>,
         image: &'r mut RowBuf,
     ) -> Result<RowRef<'r>, CatalogChangeError> {
+        crate::meter::charge_row(row);
+
         image.fixed.clear();
         image.tail.clear();
         for part in &self.parts {

@@ -120,6 +120,9 @@ impl Store {
         if !self.guard.is_validated {
             self.validate(table, row)?;
         }
+        if !self.pending_validations.is_empty() {
+            self.validate_pending(table, row);
+        }
 
         let Some(scope) = self.guard.scope else { return Ok(()) };
         let Some(local) = &mut self.guard.local else { return Ok(()) };

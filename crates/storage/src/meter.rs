@@ -10,6 +10,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::Rc,
 };
+use tollgate_schema::row::RowRef;
 
 /// The cost of reading or writing one row.
 pub const STEPS_PER_ROW: usize = 32;
@@ -51,6 +52,11 @@ pub fn current() -> Option<Meter> {
 pub fn charge(steps: usize) {
     let total = UNREPORTED_STEPS.get() + steps;
     if total < REPORT_STEPS { UNREPORTED_STEPS.set(total) } else { report(total) }
+}
+
+/// Charges the migration of a row. The cost of the expressions in indexes and views grows with its strings.
+pub(crate) fn charge_row(row: RowRef<'_>) {
+    charge(STEPS_PER_ROW + row.tail.len());
 }
 
 #[cold]

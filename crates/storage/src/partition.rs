@@ -8,7 +8,7 @@ use crate::{
     keying::Keying,
     runs::Runs,
     shape::{Shape, shapes},
-    stream::StreamSlice,
+    stream::PendingSlice,
     table::{Body, Table},
     tier::{ALL_TIMES, Direction, DiskRows, RowStream, StoreTier},
     undo::UndoLog,
@@ -50,6 +50,8 @@ pub struct Store {
     pub(crate) is_recording: bool,
     pub(crate) guard: Guard,
     pub(crate) validator_compiler: Option<crate::ValidatorCompiler>,
+    /// The constraints that are being added, each of which has seen every write since it was registered.
+    pub(crate) pending_validations: Vec<std::sync::Weak<crate::validation::TableValidation>>,
     pub(crate) tier: StoreTier,
     /// See [`Store::shared_rows`].
     pub(crate) shared: Option<Arc<crate::SharedRows>>,
@@ -98,6 +100,7 @@ impl Store {
             is_recording: true,
             guard: Guard::default(),
             validator_compiler: None,
+            pending_validations: Vec::new(),
             tier: StoreTier::default(),
             shared: None,
             copy_changes: Vec::new(),
@@ -197,7 +200,7 @@ impl Store {
             Body::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Body::Rows(rows) => Box::new(rows.rows.pages.iter().map(|(_, row)| RowCow::Stored(row))),
             Body::History(history) => Box::new(history.keys().flatten().map(RowCow::Stored)),
-            Body::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| RowCow::Stored(row))),
+            Body::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| row)),
             Body::View => {
                 let view = self.view(table);
                 Box::new(visible_rows(&view.plan, &view.rows.pages).map(RowCow::Stored))
@@ -308,18 +311,19 @@ impl Store {
     }
 
     /// Iterates over up to `max_rows` stream rows from `from_offset`, as `(offset, timestamp_us, row)`.
+    /// The oldest rows may be read from disk.
     pub fn stream_read(
         &self,
         stream: TableId,
         from_offset: u64,
         max_rows: usize,
-    ) -> impl Iterator<Item = (u64, i64, RowRef<'_>)> {
+    ) -> impl Iterator<Item = (u64, i64, RowCow<'_>)> {
         self.table(stream).stream().read(from_offset).take(max_rows)
     }
 
     /// Returns an immutable slice of the stream rows in `from..before` that any thread can read. The slice is
-    /// limited to about `bytes` bytes, but includes at least one row if any is available.
-    pub fn stream_slice(&self, stream: TableId, from: u64, before: u64, bytes: usize) -> StreamSlice {
+    /// limited to about `bytes` bytes, but includes at least one row if any is available. Performs no I/O.
+    pub fn stream_slice(&self, stream: TableId, from: u64, before: u64, bytes: usize) -> PendingSlice {
         self.table(stream).stream().slice(from, before, bytes)
     }
 

@@ -1,6 +1,7 @@
 //! Online catalog changes: the expensive work is done in advance, while calls continue to run.
 //!
 //! 1. A background thread rewrites tables, builds indexes and views and checks new constraints on a snapshot.
+//!    From then on, the store checks these constraints for each row that is written.
 //! 2. It catches up with concurrent writes by comparing successive snapshots, with less work each time.
 //! 3. The store tracks the rows that are written, and they are copied in small batches between calls.
 //! 4. The catalog change transaction copies the few remaining rows and swaps in the new tables.
@@ -18,6 +19,7 @@ use crate::{
     differences::Difference,
     id_table::NO_ID,
     index::Index,
+    meter,
     pages::{Pages, TablePages},
     read_snapshot::Contents,
     rows::RowPages,
@@ -42,7 +44,9 @@ pub struct Preparation {
     after: Arc<Catalog>,
     now_us: i64,
     tables: Vec<PreparedTable>,
-    validations: Vec<TableValidation>,
+    validations: Vec<Arc<TableValidation>>,
+    /// Whether the store checks written rows against `validations`.
+    validates_writes: bool,
     /// The first error. A preparation that has failed cannot be used.
     failure: Option<CatalogChangeError>,
     /// Whether a transaction has consumed the prepared tables.
@@ -98,18 +102,18 @@ impl Preparation {
     /// Plans a catalog change, or returns `None` if it needs no preparation. `now_us` must be the timestamp
     /// that is later passed to [`Store::change_catalog_prepared`].
     ///
-    /// Without a `compiler`, new constraints are checked only by the transaction.
+    /// `compiler` must be the one that the store [enforces](Store::enforce_constraints), if any.
     pub fn new(
         before: &Arc<Catalog>,
         after: &Arc<Catalog>,
         now_us: i64,
         compiler: Option<ValidatorCompiler>,
     ) -> Option<Preparation> {
-        let mut validations =
-            compiler.map(|compiler| TableValidation::plan(before, after, compiler)).unwrap_or_default();
         // The catalog change rejects a new partitioning column unless the table is empty.
-        validations
-            .retain(|check| has_same_partition_column(before.table(check.table), after.table(check.table)));
+        let validations: Vec<_> = TableValidation::tables(before, after)
+            .filter(|table| has_same_partition_column(before.table(*table), after.table(*table)))
+            .map(|table| TableValidation::new(table, [before, after], now_us, compiler))
+            .collect();
 
         let mut tables: Vec<PreparedTable> = Vec::new();
         for (id, new) in (0..).zip(&after.tables) {
@@ -129,10 +133,20 @@ impl Preparation {
             now_us,
             tables,
             validations,
+            validates_writes: false,
             failure: None,
             is_used: false,
             tracking: ChangeTracking::Off,
         })
+    }
+
+    /// Makes the store check written rows against the new constraints until the preparation is dropped. Call
+    /// this before taking the first snapshot. Otherwise, the transaction has to check all rows.
+    pub fn validate_writes(&mut self, store: &mut Store) {
+        if !self.validates_writes && self.is_based_on(store.catalog()) {
+            store.pending_validations.extend(self.validations.iter().map(Arc::downgrade));
+            self.validates_writes = true;
+        }
     }
 
     /// Copies the rows that changed since the previous snapshot, or all rows on the first call, and returns
@@ -151,14 +165,17 @@ impl Preparation {
             return Ok(0);
         }
 
-        let mut count = 0;
-        for validation in &mut self.validations {
-            let rows = snapshot.reader(validation.table);
-            count += validation.check(rows, [&self.before, &self.after], self.now_us, pause)?;
-            validation.checked = Some(snapshot.narrowed(&[validation.table].into()));
+        // A scan can take long, so release the other tables first.
+        let validated = self.validations.iter().map(|validation| validation.table);
+        snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).chain(validated).collect());
+
+        if self.validates_writes {
+            for validation in &self.validations {
+                validation.scan_once(snapshot.reader(validation.table), pause)?;
+            }
         }
 
-        snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).collect());
+        let mut count = 0;
         for position in 0..self.tables.len() {
             let table = snapshot.reader(self.tables[position].id);
             count += self.sync_table(position, table, PendingRows::SinceSnapshot, pause)?;
@@ -363,7 +380,7 @@ impl Preparation {
 }
 
 impl Store {
-    /// Like [`Store::change_catalog`], but uses the tables built by `preparation`. The preparation is ignored
+    /// Like [`Store::change_catalog`], but uses the tables built by `preparation`. They are ignored
     /// if it is for a different change or has already been used, or if the change loads rows from disk.
     pub fn change_catalog_prepared(
         &mut self,
@@ -373,10 +390,11 @@ impl Store {
     ) -> Result<(), CatalogChangeError> {
         let after = after.into();
         let must_load = |prepared: &PreparedTable| self.must_load(&after.catalog, prepared.id);
-        if !preparation.is_for(&self.catalog, &after.catalog, now_us)
-            || preparation.tables.iter().any(must_load)
-        {
+        if !preparation.is_for(&self.catalog, &after.catalog, now_us) {
             return self.change_catalog(after, now_us);
+        }
+        if preparation.tables.iter().any(must_load) {
+            return self.change_catalog_with(after, now_us, BTreeMap::new(), &preparation.validations);
         }
 
         preparation.copy_remaining(self)?;
@@ -588,6 +606,7 @@ impl PreparedTable {
 
             for difference in block {
                 pause();
+                meter::charge(meter::STEPS_PER_ROW);
                 if let Some(id) = id_map.get(now, difference.id) {
                     if self.replace(id, conversion, difference, &mut image)? {
                         continue;
@@ -685,6 +704,7 @@ impl PreparedTable {
         // Tails rarely change, and reading them would miss the cache.
         let has_same_tail = difference.has_same_tail && conversion.fixed(new, image);
         let new = if has_same_tail {
+            meter::charge_row(old);
             RowRef { fixed: &image.fixed, tail: old.tail }
         } else {
             conversion.row(new, image)?
@@ -815,6 +835,6 @@ fn image<'r>(
 ) -> Result<Option<RowRef<'r>>, CatalogChangeError> {
     match row {
         Some(row) if is_converted => conversion.row(row, image).map(Some),
-        row => Ok(row),
+        row => Ok(row.inspect(|row| meter::charge_row(*row))),
     }
 }

@@ -5,14 +5,17 @@
 //! their rows were already accepted. Conditions are SQL, so the owner of the store supplies their compiler.
 
 use crate::{
-    CatalogChangeError, ReadSnapshot, RowCow, Store, WriteError,
+    CatalogChangeError, Store, WriteError,
     catalog_change::{RowsMigration, rows_migration},
-    conversion::Conversion,
+    conversion::{Conversion, Part},
     tier::{Direction, TableReader},
 };
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 use tollgate_schema::{
     catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind},
@@ -69,6 +72,13 @@ pub(crate) fn has_constraints(table: &TableDef) -> bool {
 
 /// Returns whether a row that is valid in `old` could be invalid after its conversion to `new`.
 pub(crate) fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
+    // A rewrite finds NULLs by itself.
+    let adds_not_null = rows_migration(Some(old), new) == RowsMigration::Keep
+        && old.columns.iter().zip(&new.columns).any(|(old, new)| old.nullable && !new.nullable);
+    adds_not_null || needs_validator(old, new)
+}
+
+fn needs_validator(old: &TableDef, new: &TableDef) -> bool {
     let needs_scan = |column: &ColumnDef| {
         let is_retyped = |position: usize| old.columns[position].declared_type() != column.declared_type();
         (column.declared_type().is_json() || !new.checks.is_empty())
@@ -124,36 +134,62 @@ impl Store {
         }
     }
 
-    /// Checks the existing rows against the constraints that the catalog `next` adds. `prepared` has checked
-    /// some tables up to a snapshot.
+    /// Checks a row against the constraints that are being added. A violation fails the catalog change, not
+    /// the write.
+    #[cold]
+    pub(crate) fn validate_pending(&mut self, table: TableId, row: RowRef<'_>) {
+        self.pending_validations.retain(|pending| pending.strong_count() > 0);
+
+        for pending in self.pending_validations.iter().filter_map(|pending| pending.upgrade()) {
+            if pending.table == table && pending.failure.get().is_none() {
+                let _ = pending.check(&pending.conversion(), row, &mut RowBuf::default());
+            }
+        }
+    }
+
+    /// Checks the existing rows against the constraints that the catalog `next` adds. Reads no rows of a
+    /// table whose validation in `prepared` is complete.
     pub(crate) fn validate_tables(
         &self,
-        next: &Catalog,
+        next: &Arc<Catalog>,
         now_us: i64,
-        prepared: &[TableValidation],
+        prepared: &[Arc<TableValidation>],
     ) -> Result<(), CatalogChangeError> {
-        let Some(compiler) = self.validator_compiler else { return Ok(()) };
-        let fresh = TableValidation::plan(&self.catalog, next, compiler);
-        for fresh in &fresh {
-            let validation = prepared.iter().find(|prepared| prepared.table == fresh.table).unwrap_or(fresh);
-            validation.check(self.reader(fresh.table), [&self.catalog, next], now_us, &mut || ())?;
+        for table in TableValidation::tables(&self.catalog, next) {
+            let has_seen_all_writes = |validation| {
+                self.pending_validations.iter().any(|pending| pending.as_ptr() == Arc::as_ptr(validation))
+            };
+            let validation = match prepared.iter().find(|validation| validation.table == table) {
+                Some(validation) if has_seen_all_writes(validation) => validation.clone(),
+                _ => TableValidation::new(table, [&self.catalog, next], now_us, self.validator_compiler),
+            };
+
+            validation.scan_once(self.reader(table), &mut || ())?;
         }
         Ok(())
     }
 }
 
-/// The check of a table's existing rows, in memory and on disk, against its new constraints.
+/// The check of a table's rows, in memory and on disk, against its new constraints.
+///
+/// The store checks each row that is written, and a single scan checks the older rows. Neither depends on
+/// where a row is stored, so a flush causes no further work.
 #[derive(Debug)]
 pub(crate) struct TableValidation {
     pub(crate) table: TableId,
-    validator: Arc<dyn RowValidator>,
-    /// A snapshot whose rows are known to be valid.
-    pub(crate) checked: Option<ReadSnapshot>,
+    before: Arc<Catalog>,
+    after: Arc<Catalog>,
+    /// The conversion to the new columns, which enforces NOT NULL.
+    parts: Vec<Part>,
+    validator: Option<Arc<dyn RowValidator>>,
+    is_scanned: AtomicBool,
+    /// The first violation.
+    failure: OnceLock<CatalogChangeError>,
 }
 
 impl TableValidation {
-    /// Returns the checks that a change from `before` to `after` needs.
-    pub(crate) fn plan(before: &Catalog, after: &Catalog, compiler: ValidatorCompiler) -> Vec<Self> {
+    /// Returns the tables that a change from `before` to `after` must validate.
+    pub(crate) fn tables(before: &Catalog, after: &Catalog) -> impl Iterator<Item = TableId> {
         let tables = (0..).zip(before.tables.iter().zip(&after.tables));
         let changed = tables.filter(|(_, (old, new))| {
             matches!(old.kind, TableKind::Table(_))
@@ -161,42 +197,75 @@ impl TableValidation {
                 && rows_migration(Some(old), new) != RowsMigration::Empty
         });
 
-        changed
-            .map(|(table, (_, new))| TableValidation {
-                table,
-                validator: compiler(new, table),
-                checked: None,
-            })
-            .collect()
+        changed.map(|(table, _)| table)
     }
 
-    /// Checks the rows that are not in [`TableValidation::checked`], and returns their number. `now_us` is
-    /// the value of new columns with `DEFAULT NOW`, and `pause` is called for each row.
-    pub(crate) fn check(
+    /// Plans a validation. `now_us` is the value of new columns with `DEFAULT NOW`.
+    pub(crate) fn new(
+        table: TableId,
+        [before, after]: [&Arc<Catalog>; 2],
+        now_us: i64,
+        compiler: Option<ValidatorCompiler>,
+    ) -> Arc<TableValidation> {
+        let old = before.table(table);
+        let new = after.table(table);
+
+        Arc::new(TableValidation {
+            table,
+            before: before.clone(),
+            after: after.clone(),
+            parts: Conversion::new(table, old, new, now_us).parts,
+            validator: compiler.filter(|_| needs_validator(old, new)).map(|compile| compile(new, table)),
+            is_scanned: AtomicBool::new(false),
+            failure: OnceLock::new(),
+        })
+    }
+
+    /// Checks all rows, unless an earlier call has done so. `pause` is called for each row.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a scanned row or a written row violates the constraints.
+    pub(crate) fn scan_once(
         &self,
         rows: TableReader<'_>,
-        [before, after]: [&Catalog; 2],
-        now_us: i64,
         pause: &mut dyn FnMut(),
-    ) -> Result<usize, CatalogChangeError> {
-        let checked = self.checked.as_ref().map(|snapshot| snapshot.reader(self.table));
-        let unchecked = match checked.filter(|checked| rows.is_same_generation(*checked)) {
-            Some(checked) => {
-                let differences = rows.memory_pages().differences(checked.memory_pages());
-                Box::new(differences.into_iter().filter_map(|difference| difference.new).map(RowCow::Stored))
+    ) -> Result<(), CatalogChangeError> {
+        if !self.is_scanned.load(Relaxed) {
+            let conversion = self.conversion();
+            let mut image = RowBuf::default();
+            for row in rows.rows(Direction::Backward) {
+                pause();
+                self.check(&conversion, row.row(), &mut image)?;
             }
-            None => rows.rows(Direction::Backward),
-        };
-
-        let conversion =
-            Conversion::new(self.table, before.table(self.table), after.table(self.table), now_us);
-        let mut image = RowBuf::default();
-        let mut count = 0;
-        for row in unchecked {
-            pause();
-            self.validator.validate(conversion.row(row.row(), &mut image)?)?;
-            count += 1;
+            self.is_scanned.store(true, Relaxed);
         }
-        Ok(count)
+
+        self.outcome()
+    }
+
+    fn conversion(&self) -> Conversion<'_> {
+        let table = self.table;
+        Conversion::from_parts(table, self.before.table(table), self.after.table(table), self.parts.clone())
+    }
+
+    /// Checks a row, and returns the first violation by any row.
+    fn check(
+        &self,
+        conversion: &Conversion<'_>,
+        row: RowRef<'_>,
+        image: &mut RowBuf,
+    ) -> Result<(), CatalogChangeError> {
+        let validate =
+            |row| Ok(self.validator.as_ref().map_or(Ok(()), |validator| validator.validate(row))?);
+        if let Err(error) = conversion.row(row, image).and_then(validate) {
+            self.failure.get_or_init(|| error);
+        }
+
+        self.outcome()
+    }
+
+    fn outcome(&self) -> Result<(), CatalogChangeError> {
+        self.failure.get().copied().map_or(Ok(()), Err)
     }
 }

@@ -131,6 +131,7 @@ impl Store {
         let needs_full_update = rows.keying.is_none()
             || !target.views.is_empty()
             || self.shapes[usize::from(table)].validator.is_some()
+            || !self.pending_validations.is_empty()
             || !self.shapes[usize::from(table)].copies.is_empty()
             || self.shapes[usize::from(table)].has_decisions
             || !rows.same_key(old, new)

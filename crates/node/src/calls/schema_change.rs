@@ -10,7 +10,7 @@ pub use builds::Backfill;
 
 use super::{
     CallError, forwarded, models,
-    request::{self, Lane, QueuedWork, RequestContext},
+    request::{self, BlockingLimit, Lane, QueuedWork, RequestContext},
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
@@ -26,6 +26,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{Notify, futures::Notified, oneshot};
+use tollgate_config::Limits;
 use tollgate_engine::{
     call::PartitionId,
     failure::{Failure, FailureKind},
@@ -44,7 +45,7 @@ use tollgate_registry::{
     seed_rows, stored_models,
 };
 use tollgate_rules::{
-    CompiledCatalog,
+    CompiledCatalog, Policies,
     deploy::{change_warnings, deployments::DeploymentProgress},
     model::Ruleset,
     model_store::ModelSet,
@@ -58,6 +59,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableDef},
     ddl,
     ring::Ring,
+    token,
 };
 use tollgate_storage::{RowCounts, Store};
 use tollgate_sys::{
@@ -73,10 +75,16 @@ pub trait SchemaDependent: Send + Sync {
     fn on_schema_change(&self, registry: &Registry);
 }
 
-/// Rejects token columns and parameters unless the router has a token key.
+/// Rejects token columns and parameters unless the router has a token key, and new definitions that
+/// contain the tokens of another database.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> anyhow::Result<()> {
-        Ok(registry.check_token_key(self.token_key().is_some())?)
+        let Some(key) = self.token_key() else { return Ok(registry.check_token_key(false)?) };
+        let before = ddl::render(self.registry().catalog());
+        let known = std::collections::BTreeSet::from_iter(token::find_all(&before));
+
+        let after = ddl::render(registry.catalog());
+        Ok(key.check_literals(token::find_all(&after).filter(|token| !known.contains(token)))?)
     }
 
     fn on_schema_change(&self, _: &Registry) {}
@@ -90,6 +98,8 @@ pub struct SchemaChanges {
     board: Arc<StatusBoard>,
     /// The value of `limits.schema_change_disk_rows`.
     disk_rows_max: u64,
+    /// The value of `limits.sql_blocking_ms`.
+    blocking_max: Duration,
     dependents: Mutex<Vec<Weak<dyn SchemaDependent>>>,
     change_lock: tokio::sync::Mutex<()>,
     changed: Notify,
@@ -129,6 +139,9 @@ pub enum SchemaRejection {
         "{0}\nNothing was deployed. Fix the rules or the tests (`tollgate rules test`), or use --skip-tests"
     )]
     TestsFailed(String),
+    /// The result of [`breaking_changes`].
+    #[error("{0}\nNothing was deployed. If you intend this, use --allow-breaking-changes")]
+    Breaking(String),
     #[error("pack {pack} has ruleset {now}, expected {expected}; review the latest changes and try again")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]
@@ -144,7 +157,7 @@ impl SchemaChanges {
         executors: Executors,
         replication: Replication,
         board: Arc<StatusBoard>,
-        disk_rows_max: u64,
+        limits: &Limits,
     ) -> SchemaChanges {
         let dependent: Weak<CallRouter> = Arc::downgrade(&router);
         SchemaChanges {
@@ -152,7 +165,11 @@ impl SchemaChanges {
             executors,
             replication,
             board,
-            disk_rows_max,
+            disk_rows_max: limits.schema_change_disk_rows,
+            blocking_max: match limits.sql_blocking_ms {
+                0 => Duration::MAX,
+                ms => Duration::from_millis(ms),
+            },
             dependents: Mutex::new(vec![dependent]),
             change_lock: tokio::sync::Mutex::default(),
             changed: Notify::new(),
@@ -272,6 +289,7 @@ impl SchemaChanges {
     ) -> Result<Applied, SchemaRejection> {
         let _guard = self.change_lock.lock().await;
         let started = clock::now();
+        let started_us = clock::stopwatch_us();
         let leader_epoch = self.replication.leadership().leader_epoch;
         let dependents: Vec<_> = self.dependents.lock().iter().filter_map(Weak::upgrade).collect();
 
@@ -288,13 +306,19 @@ impl SchemaChanges {
         };
 
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
-        let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
+        let (Plan { mut change, next, is_prepared, is_remedy, warnings }, planner) =
+            run_in_background(plan).await??;
         let registry = self.router.registry();
 
         let pending = change.deferred().next().map(|pending| planner.builds.describe(pending));
 
         let mut rows_left = 0;
-        let hold = LongestHold::default();
+        let hold = Holds {
+            router: self.router.clone(),
+            time_max: if is_remedy { Duration::MAX } else { self.blocking_max },
+            started_us,
+            longest: Arc::default(),
+        };
         if change.needs_snapshots() {
             (rows_left, change) = self.catch_up(planner, change, &hold).await?;
         } else if is_prepared {
@@ -315,13 +339,13 @@ impl SchemaChanges {
         let planned = clock::now();
         // Hand over the compiled registry, so that it is not built while all partitions are locked.
         self.router.shared_registry().prepare(next);
-        Self::run(SystemCalls::new(&self.router), &registry, hold.measure(change)).await?;
+        Self::run(SystemCalls::new(&self.router), &registry, hold.limit(change)).await?;
         self.changed.notify_waiters();
 
         tracing::info!(
             prepared_ms = (planned - started).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
-            longest_hold_us = hold.0.lock().as_micros() as u64,
+            longest_hold_us = hold.longest.lock().as_micros() as u64,
             rows_left,
             "schema changed"
         );
@@ -361,7 +385,7 @@ impl SchemaChanges {
         &self,
         planner: Planner,
         mut change: SchemaChange,
-        hold: &LongestHold,
+        hold: &Holds,
     ) -> Result<(usize, SchemaChange), SchemaRejection> {
         // Copy from read snapshots first, and track individual writes only for the remainder.
         // Not throttled, because the backlog would grow during each pause.
@@ -384,7 +408,7 @@ impl SchemaChanges {
     ///
     /// Recently written rows are copied as fast as they arrive. The other (`unlisted`) rows are less urgent:
     /// while clients are active, they are copied one partition at a time and at a limited rate.
-    async fn copy_pending_rows(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
+    async fn copy_pending_rows(&self, change: &SchemaChange, hold: &Holds) -> Result<usize, CallError> {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
         let mut unlisted_steps = vec![0; backlogs.len()];
         let mut fewest_left = usize::MAX;
@@ -434,7 +458,7 @@ impl SchemaChanges {
     /// to minimize the rows written between two steps.
     async fn run_steps(
         &self,
-        hold: &LongestHold,
+        hold: &Holds,
         step: impl Fn(PartitionId) -> PreparationStep,
     ) -> Result<Vec<Vec<i64>>, CallError> {
         require_space(&self.router)?;
@@ -442,7 +466,7 @@ impl SchemaChanges {
         let mut calls = SystemCalls::new(&self.router);
         let mut steps = Vec::new();
         for partition in 0..self.router.ring().partitions() {
-            let ticket = registry.tasks().put(hold.measure(step(partition)));
+            let ticket = registry.tasks().put(hold.limit(step(partition)));
             let handle = calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?;
             steps.push((handle, ticket));
         }
@@ -459,7 +483,11 @@ impl SchemaChanges {
     ///
     /// `given_us` is the timestamp of the schema files. If it is `None`, the stored schema is left unchanged
     /// as long as the procedures can run on it.
-    pub async fn apply_startup_schemas(&self, given_us: Option<i64>) -> Result<Arc<Catalog>, CallError> {
+    pub async fn apply_startup_schemas(
+        &self,
+        given_us: Option<i64>,
+        allows_breaking_changes: bool,
+    ) -> Result<Arc<Catalog>, CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
 
@@ -471,6 +499,7 @@ impl SchemaChanges {
             board: self.board.clone(),
             disk_rows_max: self.disk_rows_max,
             given_us,
+            allows_breaking_changes,
             before: Arc::clone(&before),
             models: ModelSet::default(),
         };
@@ -540,6 +569,14 @@ impl SchemaChanges {
     }
 }
 
+/// Describes the stored data that a change from files would delete, or that rules would no longer find.
+/// Unlike DDL statements, files only imply these effects, so the user must confirm them.
+pub fn breaking_changes(before: &Catalog, policies: &Policies, change: &SchemaChange) -> Option<String> {
+    let mut found = Vec::from_iter(ddl::breaking_changes(before, change.after()));
+    found.extend(change_warnings::breaking_changes(policies, &change.after().policies()));
+    (!found.is_empty()).then(|| format!("breaking changes:\n- {}", found.join("\n- ")))
+}
+
 /// Runs slow work on a new low-priority thread.
 pub async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -585,6 +622,8 @@ struct Plan {
     next: Arc<Registry>,
     /// Whether large tables are rebuilt ahead of the transaction. Their old copies must be freed afterward.
     is_prepared: bool,
+    /// Whether the change ends a shortage that already rejects writes. It may block calls without limit.
+    is_remedy: bool,
     warnings: Vec<String>,
 }
 
@@ -658,7 +697,7 @@ impl Planner {
             self.check_disk_cost(next.catalog())?;
         }
 
-        Ok(Plan { change, next, is_prepared, warnings })
+        Ok(Plan { change, next, is_prepared, is_remedy, warnings })
     }
 
     /// Copies all rows from read snapshots while the partitions keep serving. Then copies the rows that
@@ -666,9 +705,22 @@ impl Planner {
     fn prepare(&self, change: &mut SchemaChange) -> Result<(), SchemaRejection> {
         let mut throttle = self.board.throttle();
         for partition in 0..self.partitions {
+            self.validate_writes(partition, change)?;
             self.copy_partition(partition, change, &mut || throttle.step())?;
         }
         self.copy_in_rounds(change, 2, &mut || throttle.step()).map(drop)
+    }
+
+    /// Waits until a partition checks its writes against the new constraints.
+    fn validate_writes(&self, partition: PartitionId, change: &SchemaChange) -> Result<(), SchemaRejection> {
+        let start = change.validate_writes(partition);
+        let (reply, started) = crossbeam::channel::bounded(1);
+        let visit = self.executors.visit(partition, move |partition| {
+            start(partition.store_mut());
+            let _ = reply.send(());
+        });
+
+        visit.ok().and_then(|()| started.recv().ok()).ok_or(CallError::from(AdmissionError::Stopping).into())
     }
 
     /// Repeatedly copies the rows that changed during the previous round, while their number shrinks by
@@ -782,28 +834,39 @@ impl Backlog {
     }
 }
 
-/// The longest time that any task of a schema change has blocked a partition.
-#[derive(Clone, Default)]
-struct LongestHold(Arc<Mutex<Duration>>);
+/// The limit on the time for which each task of a schema change blocks its partitions, and the longest time.
+#[derive(Clone)]
+struct Holds {
+    router: Arc<CallRouter>,
+    time_max: Duration,
+    /// The start of the change. The limit applies once a client has called a procedure after it.
+    started_us: u64,
+    longest: Arc<Mutex<Duration>>,
+}
 
-impl LongestHold {
-    fn measure<T>(&self, task: T) -> TimedTask<T> {
-        TimedTask { task, hold: self.clone() }
+impl Holds {
+    fn limit<T>(&self, task: T) -> LimitedTask<T> {
+        LimitedTask { task, holds: self.clone() }
     }
 }
 
-struct TimedTask<T> {
+struct LimitedTask<T> {
     task: T,
-    hold: LongestHold,
+    holds: Holds,
 }
 
-impl<T: Task> Task for TimedTask<T> {
+impl<T: Task> Task for LimitedTask<T> {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        let Holds { router, time_max, started_us, longest } = &self.holds;
+        let remedy = "repeat the schema change when there is less traffic";
+        let limit = BlockingLimit::new(router.clone(), *time_max, *started_us, remedy);
+
         let started = clock::now();
-        let outcome = self.task.run(stores);
-        let mut longest = self.hold.0.lock();
+        let outcome = limit.enforce(|| self.task.run(stores));
+
+        let mut longest = longest.lock();
         *longest = started.elapsed().max(*longest);
-        outcome
+        outcome.map_err(Abort::SchemaChange)?
     }
 }
 
@@ -815,10 +878,35 @@ struct StartupTask {
     board: Arc<StatusBoard>,
     disk_rows_max: u64,
     given_us: Option<i64>,
+    allows_breaking_changes: bool,
     /// Receives the catalog as it was before the task ran.
     before: Arc<Mutex<Arc<Catalog>>>,
     /// Keeps the stored models loaded until the new registry is installed.
     models: ModelSet,
+}
+
+impl StartupTask {
+    fn reject_breaking_changes(
+        &self,
+        store: &Store,
+        change: &SchemaChange,
+        given_us: i64,
+    ) -> Result<(), Abort> {
+        // Deferred packs are not part of `change`, and are not checked again at their activation.
+        let mut complete = None;
+        if change.deferred().next().is_some() {
+            complete = SchemaChange::by_schemas(&self.registry, store, given_us, clock::wall_us())
+                .map_err(|error| Abort::Row(error.to_string()))?;
+        }
+
+        let policies = CompiledCatalog::from(store.catalog().clone()).policies();
+        match breaking_changes(store.catalog(), &policies, complete.as_ref().unwrap_or(change)) {
+            Some(changes) => Err(Abort::Row(format!(
+                "{changes}\nIf you intend this, start once with TOLLGATE_ALLOW_BREAKING_CHANGES=true"
+            ))),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Task for StartupTask {
@@ -833,6 +921,10 @@ impl Task for StartupTask {
         let builds = Builds::read(stores);
         let change = SchemaChange::at_startup(&self.registry, stores[0], &builds, given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
+            if !self.allows_breaking_changes {
+                self.reject_breaking_changes(stores[0], &change, given_us)?;
+            }
+
             let scans = Vec::from_iter(stores.iter().flat_map(|store| store.disk_scans(change.after())));
             disk_cost::check(&scans, change.after(), &self.board, self.disk_rows_max)
                 .map_err(|error| Abort::Row(error.to_string()))?;

@@ -1,7 +1,7 @@
 //! Catalog changes of tables with disk rows.
 //!
-//! Rows stay on disk if the change cannot fail for any of them: it only adds or drops columns and non-unique
-//! indexes. Any other change loads them into memory, so its result does not depend on which rows were there.
+//! Rows stay on disk if the change only adds or drops columns, non-unique indexes, CHECK or NOT NULL. Any
+//! other change loads them into memory, so its result does not depend on which rows were there.
 //! [`Store::disk_scans`] lets the caller reject a change that would take too long.
 
 use super::{

@@ -171,6 +171,7 @@ impl Run {
     /// if a snapshot contains an incompatible row.
     fn prepare(&mut self, after: &Arc<Catalog>) -> Option<Preparation> {
         let mut preparation = Preparation::new(self.store.catalog(), after, NOW_US, None)?;
+        preparation.validate_writes(&mut self.store);
         for _ in 0..self.random.random_range(0..4) {
             if let Err(error) = preparation.catch_up(self.store.freeze(), &mut || ()) {
                 assert_eq!(self.store.change_catalog_prepared(after, NOW_US, &mut preparation), Err(error));

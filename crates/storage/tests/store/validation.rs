@@ -1,9 +1,11 @@
 //! Tests that the store validates every write and the rows on disk, but not replayed effects.
 
 use crate::flusher::Flusher;
-use std::sync::Arc;
+use std::{cell::Cell, rc::Rc, sync::Arc};
 use tollgate_schema::{catalog::Catalog, ddl, row::RowRef};
-use tollgate_storage::{CheckFailure, RowValidator, Store, WriteError};
+use tollgate_storage::{
+    CatalogChangeError, CheckFailure, Preparation, RowValidator, Store, WriteError, meter,
+};
 
 const VIOLATION: WriteError = WriteError::Check { table: 0, check: 0, failure: CheckFailure::Violation };
 
@@ -56,4 +58,74 @@ fn new_constraint_covers_rows_on_disk_but_not_replay() {
     Flusher::new(0).spill(&mut leader);
     assert!(leader.has_disk_rows(0));
     assert_eq!(leader.change_catalog(&catalog("CHECK (n <> 0)"), 0), Err(VIOLATION.into()));
+}
+
+#[test]
+fn prepared_constraint_covers_later_writes_without_reading_flushed_rows() {
+    const NULL: u8 = 0x80;
+    let is_null = CatalogChangeError::Value { table: 0, column: 1 };
+
+    for (statement, value, expected) in [
+        ("ADD CHECK (n <> 0)", 2, Ok(())),
+        ("ADD CHECK (n <> 0)", 0, Err(VIOLATION.into())),
+        ("ALTER COLUMN n SET NOT NULL", 2, Ok(())),
+        ("ALTER COLUMN n SET NOT NULL", NULL, Err(is_null)),
+    ] {
+        for write in ["before", "insert", "update"] {
+            let mut store = store("");
+            let mut flusher = Flusher::new(0);
+            store.insert(0, row(&[9, if write == "before" { value } else { 1 }])).unwrap();
+            flusher.evict(&mut store);
+            store.insert(0, row(&[1, 1])).unwrap();
+
+            let after = changed(&store, &format!("ALTER TABLE t {statement}"));
+            let mut preparation =
+                Preparation::new(store.catalog(), &after, 0, Some(|_, _| Arc::new(NotZero))).unwrap();
+            preparation.validate_writes(&mut store);
+            let scanned = preparation.catch_up(store.freeze(), &mut || ());
+
+            match write {
+                "insert" => store.insert(0, row(&[2, value])).unwrap(),
+                "update" => store.update_fixed(0, store.find(0, &[0x81]).unwrap(), &[1, value]).unwrap(),
+                _ => assert_eq!(scanned.map(drop), expected),
+            }
+            flusher.evict(&mut store);
+
+            let commit = || store.change_catalog_prepared(&after, 0, &mut preparation);
+            assert_eq!(scanned.and_then(|_| flusher.without_reads(commit)), expected, "{statement}, {write}");
+            assert!(store.has_disk_rows(0));
+        }
+    }
+}
+
+#[test]
+fn every_migration_charges_its_rows_to_the_meter() {
+    const ROWS: u16 = 1_000;
+
+    for statement in [
+        "ALTER TABLE t ADD CHECK (k >= 0)",
+        "ALTER TABLE t ALTER COLUMN n SET NOT NULL",
+        "ALTER TABLE t ALTER COLUMN n BIGINT",
+        "CREATE UNIQUE INDEX i ON t (n, k)",
+        "CREATE UNIQUE INDEX i ON t ((k + n))",
+        "CREATE VIEW v AS SELECT n, COUNT(*) FROM t GROUP BY n",
+    ] {
+        let mut store =
+            Store::new(ddl::parse("CREATE TABLE t (k SMALLINT PRIMARY KEY, n TINYINT)").unwrap().into());
+        for [low, high] in (0..ROWS).map(u16::to_le_bytes) {
+            store.insert(0, row(&[low, high, 1])).unwrap();
+        }
+
+        let steps = Rc::new(Cell::new(0));
+        let total = steps.clone();
+        let _meter = meter::install(Some(Rc::new(move |steps| total.set(total.get() + steps))));
+        store.change_catalog(&changed(&store, statement), 0).unwrap();
+        assert!(steps.get() > usize::from(ROWS / 2) * meter::STEPS_PER_ROW, "{statement}");
+    }
+}
+
+fn changed(store: &Store, statement: &str) -> Arc<Catalog> {
+    let mut catalog = (**store.catalog()).clone();
+    ddl::change(&mut catalog, statement).unwrap();
+    catalog.into()
 }

@@ -8,10 +8,12 @@
 //! HTTP handlers run in the [`scope`] of their context, so their system calls and [`run_blocking`] are subject
 //! to the user's shares without the handler doing anything.
 
+mod blocking;
 mod shares;
 mod slots;
 mod transaction;
 
+pub(super) use blocking::BlockingLimit;
 pub(super) use shares::Admission;
 pub use slots::{Lane, Slot, SlotError, run_at_low_priority};
 pub(super) use transaction::QueuedWork;

@@ -22,7 +22,7 @@ use tollgate_procedures::{
     tasks::{ReadTaskEverywhere, ReadTaskInPartition, RunTaskEverywhere, RunTaskInPartition, Task},
 };
 use tollgate_scalar::{
-    ErrorKind, SqlError, Usage,
+    SqlError, Usage,
     budget::{STEPS_PER_ROW, interrupt, interruptible, meter},
 };
 use tollgate_storage::Store;
@@ -192,32 +192,19 @@ impl RequestContext {
         rows_max: usize,
         submitted_us: u64,
     ) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
-        let resources = self.0.resources.clone();
+        let resources = &self.0.resources;
         let executor = meter::current();
         let mut monitor = with_work_limit(rows_max, self.monitor());
-        let mut blocking_since = None;
+        let remedy = "split it into smaller statements";
+        let blocking =
+            super::BlockingLimit::new(resources.router.clone(), resources.blocking_max, submitted_us, remedy);
 
         move |usage| {
             if let Some(executor) = &executor {
                 executor(0);
             }
             monitor(usage)?;
-
-            // A call that was submitted after the transaction may be waiting for it.
-            if !resources.router.has_calls_since(submitted_us) {
-                return Ok(());
-            }
-            let cpu_time = clock::thread_time();
-            if cpu_time.saturating_sub(*blocking_since.get_or_insert(cpu_time)) <= resources.blocking_max {
-                return Ok(());
-            }
-
-            let message = format!(
-                "the transaction was rolled back because it blocked procedure calls for more than {:?}; \
-                 split it into smaller statements, or raise limits.sql_blocking_ms",
-                resources.blocking_max
-            );
-            Err(SqlError::new(ErrorKind::Limit, message))
+            blocking.check()
         }
     }
 }

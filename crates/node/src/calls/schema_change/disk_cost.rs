@@ -4,7 +4,7 @@ use super::{Planner, SchemaRejection};
 use crate::runtime::status_board::StatusBoard;
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::catalog::Catalog;
-use tollgate_storage::tier::DiskScan;
+use tollgate_storage::tier::{DiskScan, ScanReason};
 
 impl Planner {
     /// Rejects a change to the catalog `next` if it would read or load too many rows from disk.
@@ -25,7 +25,9 @@ impl Planner {
 
         // The replies end once every sender is gone.
         drop(reply);
-        let scans = Vec::from_iter(replies.iter().flatten());
+
+        // Constraints are validated in the background, and followers do not repeat that.
+        let scans = Vec::from_iter(replies.iter().flatten().filter(|scan| scan.reason != ScanReason::Check));
         check(&scans, next, &self.board, self.disk_rows_max)
     }
 }
