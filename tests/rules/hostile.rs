@@ -193,6 +193,21 @@ fn slow_rules_are_aborted_at_the_call_time_limit() {
 
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None));
     assert_succeeds(|| server.post("/p", r#"{ "k": 1 }"#));
-    wait::until_true(|| server.log().contains("rule r exceeded the call time limit"))
-        .expect("the delayed rule times out");
+    server.wait_for_log("rule r of p.p: @TimersFire exceeded its time limit of 1s");
+    server.wait_for_log("; will be retried)");
+}
+
+#[test]
+fn scheduled_run_reports_a_failing_entity_and_evaluates_the_others() {
+    let server = Server::with(&Settings { partitions: 1, ..Settings::default() });
+    let schema = "CREATE TABLE a (k BIGINT NOT NULL PRIMARY KEY, n INTEGER, CHECK (k <> 3 OR n = 0));
+        PARTITION TABLE a ON COLUMN k;";
+    let policy = "policy = 'p'\nevery = '1s'\nentities.u = { column = 'k', row = 'a' }
+        [[rule]]\nname = 'r'\nwhen = 'u.n == 0'\nset = { 'u.n' = 1 }";
+    assert_succeeds(|| deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None));
+    assert_succeeds(|| server.http_sql("INSERT INTO a SELECT k, 0 FROM GENERATE_SERIES(1, 9) AS g(k)"));
+
+    wait::until_true(|| server.http_sql("SELECT SUM(n) FROM a").body.contains("[[8]]")).unwrap();
+    let findings = || http::get(server.http, "/api/v1/streams/TOLLGATE_FINDINGS").unwrap().body;
+    wait::until_matches(findings, |body| body.contains("rule r could not be evaluated")).unwrap();
 }

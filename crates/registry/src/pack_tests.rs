@@ -284,7 +284,13 @@ fn prepare(
             step().map_err(Abort::user)?;
             let policy = policy.clone();
             let keys = keys.to_vec();
-            database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
+            database.call_system(&ScheduleStep {
+                policy,
+                period_us: at_us,
+                keys,
+                is_due: false,
+                has_failed: false,
+            })?;
         }
     }
 

@@ -116,13 +116,21 @@ struct Runner {
     latency: Arc<Latency>,
 }
 
-/// Retries a call until it succeeds or fails permanently.
+/// Retries a call of the task `name` until it succeeds or fails permanently.
 async fn with_retries<T, F: Future<Output = Result<T, CallError>>>(
+    name: &str,
     call: impl Fn() -> F,
 ) -> Result<T, CallError> {
+    let mut logged_us = clock::wall_us();
     loop {
         match call().await {
-            Err(error) if error.is_temporary() => sleep(RETRY_DELAY).await,
+            Err(error) if error.is_temporary() => {
+                if clock::wall_us() - logged_us > LOG_EVERY_US {
+                    tracing::warn!("task {name} cannot run and is being retried: {error}");
+                    logged_us = clock::wall_us();
+                }
+                sleep(RETRY_DELAY).await;
+            }
             outcome => return outcome,
         }
     }
@@ -142,7 +150,7 @@ impl Runner {
         let mut since_us = clock::wall_us();
         if self.is_persistent() {
             let begin = || system::call(router, Some(0), TaskTimeBegin { task: name.clone() });
-            since_us = with_retries(begin).await.unwrap_or(since_us);
+            since_us = with_retries(name, begin).await.unwrap_or(since_us);
         }
 
         let mut logged_reason = String::new();
@@ -194,7 +202,7 @@ impl Runner {
                 };
 
                 // If this fails, the next leader repeats the call and the idempotency key deduplicates it.
-                let _ = with_retries(store).await;
+                let _ = with_retries(name, store).await;
             }
         }
     }
@@ -236,7 +244,7 @@ impl Runner {
 
         let mut outcome = Ok(());
         for partition in partitions {
-            outcome = outcome.and(with_retries(|| self.call(due_us, partition)).await);
+            outcome = outcome.and(with_retries(&task.name, || self.call(due_us, partition)).await);
         }
 
         outcome.map_err(|error| RunError::Failure(error.to_string()))

@@ -75,7 +75,7 @@ pub struct ReviewClosed<'a> {
 pub struct FindingCreated<'a> {
     #[serde(flatten)]
     subject: Subject<'a>,
-    /// `delayed`, `scheduled` or `late_event`.
+    /// `delayed`, `scheduled` or `late_event`, or `failed` if the rules could not be evaluated.
     kind: &'a str,
     severity: Option<&'a str>,
     /// The rules that matched.

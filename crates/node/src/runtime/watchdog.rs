@@ -22,8 +22,9 @@ use tollgate_engine::{
     call::PartitionId,
     running::{CallTracker, RunningCall},
 };
-use tollgate_procedures::Procedure;
+use tollgate_procedures::{Procedure, system_call::SystemCall};
 use tollgate_registry::SharedRegistry;
+use tollgate_rules::runtime::{schedules::ScheduleStep, timers::TimersFire};
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sys::{clock, memory_pool::MemoryPool, stop::StopSignal};
 
@@ -93,6 +94,8 @@ const PREEMPT_AFTER: Duration = CHECK_INTERVAL;
 /// Preemption threshold for procedures that do bounded work. They are slow only on an overloaded machine, and
 /// interrupting them could make a Kafka producer resend a batch out of order.
 const BOUNDED_PREEMPT_AFTER: Duration = Duration::from_secs(1);
+/// Default time limit for delayed and scheduled rules, which block all partitions and can be retried.
+const BACKGROUND_RULES_MS: u64 = 1_000;
 /// Running time after which a call is logged.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 /// Time after an interrupt at which a call that is still running is considered stuck.
@@ -112,10 +115,14 @@ impl Watchdog {
         let limit = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
         let current = registry.get();
         let mut limits = FxHashMap::default();
+        for name in [TimersFire::NAME, ScheduleStep::NAME] {
+            limits.insert(name.to_ascii_lowercase(), limit(config.time_limit_ms.min(BACKGROUND_RULES_MS)));
+        }
+
         for (name, &Milliseconds(ms)) in &config.time_limits_ms {
             let names = current.named().map(|registered| registered.procedure.name.as_str());
             anyhow::ensure!(
-                current.find(name).is_some(),
+                current.find(name).is_some() || limits.contains_key(&name.to_ascii_lowercase()),
                 "procedures.time_limits_ms references unknown procedure {name}{}",
                 did_you_mean(name, names)
             );

@@ -10,7 +10,7 @@ use tollgate_rules::{
     runtime::{
         labels::{EventLabel, Label},
         schedules::{self, ScheduleRecord, ScheduleStep},
-        timers::TimersFire,
+        timers::{TimerFailure, TimerPace, TimersFire},
     },
 };
 use tollgate_schema::value::{Value, timestamp::parse_iso8601};
@@ -66,7 +66,13 @@ fn resumed_run_evaluates_each_entity_once() {
         )
         .unwrap();
 
-        let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
+        let step = |keys| ScheduleStep {
+            policy: (&*nightly).into(),
+            period_us,
+            keys,
+            is_due: true,
+            has_failed: false,
+        };
         turns.batches(10).take(steps_max).map(|keys| database.call_system(&step(keys)).unwrap()).sum::<u64>()
     };
     assert_eq!([run(0, 2), run(0, 5), run(0, 5), run(DAY_US, 5)], [20, 30, 0, 50]);
@@ -129,6 +135,44 @@ fn event_labeled_as_fraud_earns_no_delayed_reward() {
     harness.0.now_us += DAY_US;
     harness.0.call_system(&TimersFire::default()).unwrap();
     assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["honest"]);
+}
+
+#[test]
+fn failed_timer_lets_others_fire_and_is_retried_or_reported() {
+    let later = [
+        ("when = 'cents >= 1000'", "after = '1s'\nwhen = 'cents >= 1000'"),
+        ("counterpart = \"payee_id\"", "counterpart = 'device_id'"),
+    ];
+    let mut pace = TimerPace::default();
+    for _ in 0..2 {
+        pace.record_failure(TimerFailure { reason: "timeout".to_string(), is_unavailable: false });
+    }
+
+    for (failures, rewarded, reported) in [(4, 2, 0), (5, 1, 1)] {
+        let mut harness = Harness::new(&wallet_with(&later));
+        for wallet in ["slow", "fast"] {
+            harness.spend(wallet, wallet, 1000, "d");
+            harness.0.call_system(&TimersFire::default()).unwrap();
+            harness.0.now_us += 100_000 - MINUTE_US;
+        }
+        let Harness(mut database) = harness;
+        database.now_us += MINUTE_US + 1_000_000;
+
+        for wait_s in [5, 50, 510, 3_600, 3_600].into_iter().take(failures) {
+            assert_eq!(database.call_system(&pace.next_call()).unwrap().failures.len(), 1);
+
+            // Fire all other timers that are due before the retry.
+            database.now_us += wait_s * 800_000;
+            database.call_system(&TimersFire::default()).unwrap();
+            assert_eq!(database.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["fast"]);
+            database.now_us += wait_s * 210_000;
+        }
+
+        assert_eq!(database.call_system(&TimersFire::default()).unwrap().next_us, None);
+        assert_eq!(database.table("TOLLGATE_LEDGERS").rows.len(), rewarded);
+        let kinds = database.table("TOLLGATE_FINDINGS").column::<String>("kind");
+        assert_eq!(kinds.iter().filter(|kind| *kind == "failed").count(), reported);
+    }
 }
 
 #[test]

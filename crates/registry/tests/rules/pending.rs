@@ -325,13 +325,16 @@ fn timer_waits_for_an_unfinished_index() {
     database.call("pay", (2, 3_000, "a", 1, Value::Timestamp(database.now_us))).unwrap();
     database.now_us += 120_000_000;
 
-    assert!(database.call_system(&TimersFire::default()).is_err());
+    let report = database.call_system(&TimersFire::default()).unwrap();
+    assert!(report.failures[0].contains("is being built"), "{report:?}");
     assert_eq!(database.table("TOLLGATE_TIMERS").rows.len(), 1);
 
     while database.stores_mut().iter().any(|store| store.has_unbuilt_indexes()) {
         flush(&mut database, &mut disk);
     }
+    database.now_us = report.next_us.unwrap();
     assert!(database.call_system(&TimersFire::default()).unwrap().failures.is_empty());
+    assert_eq!(database.table("TOLLGATE_TIMERS").rows.len(), 0);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub fn publish_verdict(
         &mut tx,
         VERDICTS_STREAM,
         (partition, Some(id)),
-        decided.as_ref().map(|decided| &decided.decision),
+        decided.as_ref().map_or((&[], ""), |decided| subject(&decided.decision)),
         details,
     )
 }
@@ -77,7 +77,38 @@ pub(crate) fn publish_finding(
 
     // A scheduled run stores no decision that the ID could refer to.
     let id = policy.trigger.schedule.is_none().then_some(id);
-    append(policy, &mut partitions.at(partition), FINDINGS_STREAM, (partition, id), Some(decision), details)
+    append(
+        policy,
+        &mut partitions.at(partition),
+        FINDINGS_STREAM,
+        (partition, id),
+        subject(decision),
+        details,
+    )
+}
+
+/// Publishes a finding of the kind `failed`, for an event or entity whose rules will not be evaluated. It
+/// omits the error, which can quote personal data.
+pub(crate) fn publish_failure(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    id: Option<&DecisionId>,
+    values: &[Value],
+) -> Result<(), Abort> {
+    let home = partitions.index_of(&values[policy.event.home]);
+    let reason = format!("rule {} could not be evaluated; see the server log", rule_names(policy));
+    let details = ["failed".into(), Value::Null, "".into(), cell(Some(&reason))];
+    append(policy, &mut partitions.at(home), FINDINGS_STREAM, (home, id), (values, ""), details)
+}
+
+/// Lists the rules that can have caused a failure.
+pub(super) fn rule_names(policy: &Policy) -> String {
+    Vec::from_iter(policy.logic.rules.iter().map(|rule| rule.name.as_str())).join(" or ")
+}
+
+/// Returns the event's values and the action.
+fn subject<'a>(decision: &'a StoredDecision<'_>) -> (&'a [Value], &'a str) {
+    (&decision.event, &decision.evaluation.action)
 }
 
 fn cell(text: Option<&str>) -> Value {
@@ -90,7 +121,7 @@ fn append(
     tx: &mut Tx<'_>,
     stream: &str,
     (partition, id): (usize, Option<&DecisionId>),
-    decision: Option<&StoredDecision<'_>>,
+    (values, action): (&[Value], &str),
     details: [Value; 4],
 ) -> Result<(), Abort> {
     debug_assert!([VERDICTS_STREAM, FINDINGS_STREAM].contains(&stream), "not a built-in stream");
@@ -105,8 +136,7 @@ fn append(
     // The partition and offset distinguish the messages of one transaction.
     let offset = tx.store().stream_bounds(table).1;
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
-    let value =
-        |index: Option<usize>| cell(index.and_then(|index| text_of(decision?.event.get(index)?)).as_deref());
+    let value = |index: Option<usize>| cell(index.and_then(|index| text_of(values.get(index)?)).as_deref());
 
     // EVENT_ID is never masked, because applications need it.
     let is_public = |index: &usize| {
@@ -122,7 +152,7 @@ fn append(
         cell(Some(&policy.id.name)),
         cell(entity.map(|entity| entity.name.as_str())),
         value(entity.map(|entity| entity.value)),
-        cell(decision.map(|decision| &*decision.evaluation.action).filter(|action| !action.is_empty())),
+        cell(Some(action).filter(|action| !action.is_empty())),
     ];
     row.extend(details);
     Ok(dynamic::insert(tx.store_mut(), table, &row, now_us)?)

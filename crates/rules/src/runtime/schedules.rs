@@ -4,7 +4,7 @@
 //! based on stale data. An interrupted run resumes after its last transaction, because rules that read their
 //! own writes must not evaluate an entity twice.
 
-use super::{decide, system_tables::Partitions};
+use super::{decide, notifications, system_tables::Partitions};
 use crate::model::{Policies, Policy, PolicyId, PolicyName, Schedule, decision_id, text_of};
 use rustc_hash::FxHashSet;
 use tollgate_procedures::{
@@ -14,7 +14,7 @@ use tollgate_procedures::{
     transaction::{MultiTx, Outcome},
 };
 use tollgate_schema::{record::column_value, value::Value};
-use tollgate_storage::ReadSnapshot;
+use tollgate_storage::{ReadSnapshot, tier::DiskError};
 
 system_call! {
     /// Evaluates a batch of entities. Returns the number of entities for which something changed.
@@ -25,6 +25,8 @@ system_call! {
         /// Whether the scheduler started the run, in which case `keys` is one batch in turn order and
         /// progress is recorded. A manual run evaluates all of `keys`.
         is_due: bool,
+        /// Whether these entities could not be evaluated. A finding then reports that for each of them.
+        has_failed: bool,
     }
 }
 
@@ -142,7 +144,15 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
         let mut partitions = Partitions::all(tx, &policy.sources);
         let values = vec![key, Value::Timestamp(now_us)];
 
-        if decide::evaluate_in_background(policy, &mut partitions, id, values, now_us, Outcome::Accept)? {
+        if call.has_failed {
+            notifications::publish_failure(policy, &mut partitions, None, &values)?;
+            continue;
+        }
+
+        // The run must not wait for a corrupt block, so that is not reported as a temporary error.
+        let evaluate =
+            || decide::evaluate_in_background(policy, &mut partitions, id, values, now_us, Outcome::Accept);
+        if DiskError::catch(evaluate).map_err(|error| Abort::user(error.to_string()))?? {
             changed += 1;
         }
     }

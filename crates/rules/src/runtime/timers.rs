@@ -1,13 +1,14 @@
 //! Delayed rules, which run some time `after` a decision.
 //!
 //! The decision inserts a *timer*. A later transaction deletes the timer and writes the findings, so a crash
-//! can neither lose nor duplicate a finding. A timer is discarded if its rules exceed the call time limit.
+//! can neither lose nor duplicate a finding. A timer that fails is postponed, so that the others can fire. If
+//! it keeps failing, it is replaced by a finding that reports the failure.
 
 use super::{
-    decide, labels,
+    decide, labels, notifications,
     system_tables::{Partitions, id_of},
 };
-use crate::model::{FollowUp, Policies, SystemTables, hex};
+use crate::model::{DecisionId, FollowUp, Policies, SystemTables, hex};
 use std::{collections::BTreeMap, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
@@ -16,19 +17,28 @@ use tollgate_procedures::{
     transaction::{MultiTx, Outcome},
 };
 use tollgate_schema::value::Value;
+use tollgate_storage::tier::DiskError;
 
 /// The maximum number of timers per transaction, which blocks all partitions while it runs.
 const TIMERS_MAX: usize = 128;
 
+/// The bounds of the wait before a retry. A timer that fails when it has been postponed by the maximum in
+/// total is not retried.
+const WAIT_US_MIN: i64 = 5_000_000;
+const WAIT_US_MAX: i64 = 3_600_000_000;
+
+/// The ratio between a wait and all earlier ones. It is high because an attempt can block calls.
+const BACKOFF_FACTOR: i64 = 9;
+
+/// The first wait before a retry if stored data is unavailable. These retries are not limited.
+const UNAVAILABLE_WAIT_US: i64 = 60_000_000;
+
 message! {
-    /// The due timers that a call processes.
-    #[derive(Default)]
-    enum TimerStep {
-        #[default]
-        FireMany,
-        FireOldest,
-        /// Deletes the oldest timer without running its rules.
-        DiscardOldest,
+    /// The failure of a whole transaction, such as a timeout.
+    struct TimerFailure {
+        reason: String,
+        /// Whether stored data could not be read.
+        is_unavailable: bool,
     }
 }
 
@@ -36,37 +46,34 @@ system_call! {
     /// Fires the oldest timers that are due.
     #[derive(Default)]
     TimersFire("@TimersFire") -> TimerReport {
-        step: TimerStep,
+        /// Whether only the oldest timer is processed.
+        is_single: bool,
+        /// The result to record for that timer instead of running its rules.
+        failure: Option<TimerFailure>,
     }
 }
 
-/// A state machine that isolates a timer whose rules exceed the call time limit. Such a timer would otherwise
-/// be retried forever and block all partitions each time. After a canceled call, timers fire one at a time,
-/// and a timer that is canceled again is discarded.
+/// A state machine that isolates a timer that fails its whole transaction, and would therefore stay ahead of
+/// all others. After a failed call, timers fire one at a time, so that the next failure identifies the timer.
 #[derive(Default)]
 pub struct TimerPace {
     singles_left: usize,
-    discards_next: bool,
+    failure: Option<TimerFailure>,
 }
 
 impl TimerPace {
     pub fn next_call(&self) -> TimersFire {
-        let step = match self {
-            TimerPace { discards_next: true, .. } => TimerStep::DiscardOldest,
-            TimerPace { singles_left: 1.., .. } => TimerStep::FireOldest,
-            _ => TimerStep::FireMany,
-        };
-        TimersFire { step }
+        TimersFire { is_single: self.singles_left > 0, failure: self.failure.clone() }
     }
 
     /// Records that the last call completed.
     pub fn record_success(&mut self) {
-        *self = TimerPace { singles_left: self.singles_left.saturating_sub(1), discards_next: false };
+        *self = TimerPace { singles_left: self.singles_left.saturating_sub(1), failure: None };
     }
 
-    /// Records that the last call was canceled.
-    pub fn record_cancellation(&mut self) {
-        *self = TimerPace { singles_left: TIMERS_MAX, discards_next: self.singles_left > 0 };
+    /// Records that the last call was rolled back.
+    pub fn record_failure(&mut self, failure: TimerFailure) {
+        *self = TimerPace { singles_left: TIMERS_MAX, failure: (self.singles_left > 0).then_some(failure) };
     }
 }
 
@@ -75,9 +82,31 @@ message! {
     struct TimerReport {
         /// The due time of the next timer, which may be in the past.
         next_us: Option<i64>,
-        /// The errors of failed timers. Those timers are deleted so that they do not block the others.
+        /// The errors of failed timers.
         failures: Vec<String>,
+        /// The IDs of the decisions that have expired or whose rules were removed before their timers fired.
+        skipped: Vec<String>,
     }
+}
+
+/// A stored timer. Timers are ordered by their due times.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Timer {
+    due_us: i64,
+    partition: usize,
+    id: DecisionId,
+    delay_us: i64,
+}
+
+/// The result of processing a timer.
+enum Firing {
+    Done,
+    Skipped,
+    /// Without a time for a retry, the failure has been published as a finding.
+    Failed {
+        reason: String,
+        retry_us: Option<i64>,
+    },
 }
 
 pub(crate) fn fire(
@@ -95,7 +124,12 @@ pub(crate) fn fire(
         let oldest =
             store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
         for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
-            timers.push((timer.due(), partition, id_of(timer.id()), timer.delay_us()));
+            timers.push(Timer {
+                due_us: timer.due(),
+                partition,
+                id: id_of(timer.id()),
+                delay_us: timer.delay_us(),
+            });
             if timer.due() > now_us {
                 break;
             }
@@ -103,63 +137,109 @@ pub(crate) fn fire(
     }
 
     timers.sort_unstable();
-    let limit = if call.step == TimerStep::FireMany { TIMERS_MAX } else { 1 };
-    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(limit);
-    let mut report =
-        TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
+    let limit = if call.is_single { 1 } else { TIMERS_MAX };
+    let due = timers.partition_point(|timer| timer.due_us <= now_us).min(limit);
+    let next_us = timers.get(due).map(|timer| timer.due_us);
+    let mut report = TimerReport { next_us, failures: Vec::new(), skipped: Vec::new() };
 
-    for &(_, partition, id, delay_us) in &timers[..due] {
-        // Delete the timer outside the savepoint, so that it is gone even if its rules fail (invariant 30).
+    for &timer @ Timer { partition, id, delay_us, .. } in &timers[..due] {
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
 
-        // The event may have been erased, or the rules removed, since the timer was set.
-        let Some(decision) = tables.decision(tx.stores()[partition], &id)? else { continue };
-        let Some(policy) = policies.get(&decision.pack, &decision.policy) else { continue };
-        let Some(FollowUp { rules, .. }) = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)
-        else {
-            continue;
-        };
-
-        // The original action becomes the variable `decided`. The rules run as of the event time plus the
-        // delay, however late the timer fires.
-        let mut values = decision.event_for(&rules.event);
-        let evaluation = &decision.evaluation;
-        values.push(Value::from(&*evaluation.action));
-        let at_us = decision.at_us.saturating_add(delay_us);
-
-        // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
-        let is_fraud = rules.logic.gives_rewards()
-            && labels::is_labeled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
-        let outcome = if is_fraud { Outcome::Reject } else { evaluation.outcome };
-
-        let result = match call.step {
-            TimerStep::DiscardOldest => {
-                let names =
-                    rules.logic.rules.iter().map(|rule| rule.name.as_str()).collect::<Vec<_>>().join(" or ");
-                Err(Abort::user(format!("rule {names} exceeded the call time limit")))
+        match fire_one(policies, &tables, tx, timer, call.failure.as_ref())? {
+            Firing::Done => {}
+            Firing::Skipped => report.skipped.push(hex(&id)),
+            Firing::Failed { reason, retry_us: None } => {
+                report.failures.push(format!("{reason} (decision {}; will not be retried)", hex(&id)));
             }
-            TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, &rules.sources)
-                .with_savepoint(|partitions| {
-                    decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
-                }),
-        };
-
-        match result {
-            Ok(_) => {}
-            // The rollback restores the timer, which can succeed later.
-            Err(error @ Abort::Unavailable(_)) => return Err(error),
-            Err(error) => {
-                report.failures.push(format!("{} after decision {}: {error}", rules.id.full_name, hex(&id)));
+            Firing::Failed { reason, retry_us: Some(due) } => {
+                tx.partition(partition).tollgate_timers().insert(TollgateTimers {
+                    id: &id,
+                    delay_us,
+                    due,
+                })?;
+                report.next_us = Some(report.next_us.map_or(due, |next_us| next_us.min(due)));
+                report.failures.push(format!("{reason} (decision {}; will be retried)", hex(&id)));
             }
         }
     }
 
     // Without a cutoff, the next call would scan past the deleted timers that are still in data files.
-    let cutoffs =
-        BTreeMap::from_iter(timers[..due].iter().map(|&(due_us, partition, ..)| (partition, due_us)));
+    let cutoffs = BTreeMap::from_iter(timers[..due].iter().map(|timer| (timer.partition, timer.due_us)));
     for (partition, cutoff_us) in cutoffs {
         tx.stores()[partition].expire(tables.table_id(TollgateTimers::ID), cutoff_us, TIMERS_MAX);
     }
 
     Ok(report)
+}
+
+/// Runs the rules of a timer, or records the `failure` of an earlier attempt.
+fn fire_one(
+    policies: &Policies,
+    tables: &SystemTables,
+    tx: &mut MultiTx<'_>,
+    Timer { due_us, partition, id, delay_us }: Timer,
+    failure: Option<&TimerFailure>,
+) -> Result<Firing, Abort> {
+    let now_us = tx.now_us();
+    let found = DiskError::catch(|| tables.decision(tx.stores()[partition], &id));
+    let decision = match found.unwrap_or_else(|error| Err(Abort::Unavailable(error.to_string()))) {
+        Ok(Some(decision)) => decision,
+        Ok(None) => return Ok(Firing::Skipped),
+        Err(error) => {
+            return Ok(Firing::Failed {
+                reason: error.to_string(),
+                retry_us: Some(now_us + UNAVAILABLE_WAIT_US),
+            });
+        }
+    };
+
+    let Some(policy) = policies.get(&decision.pack, &decision.policy) else { return Ok(Firing::Skipped) };
+    let Some(FollowUp { rules, .. }) = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)
+    else {
+        return Ok(Firing::Skipped);
+    };
+
+    let result = match failure.cloned() {
+        Some(TimerFailure { reason, is_unavailable: true }) => Err(Abort::Unavailable(reason)),
+        Some(TimerFailure { reason, .. }) => Err(Abort::User(reason)),
+        None => {
+            // The original action becomes the variable `decided`. The rules run as of the event time plus the
+            // delay, however late the timer fires.
+            let mut values = decision.event_for(&rules.event);
+            values.push(Value::from(&*decision.evaluation.action));
+            let at_us = decision.at_us.saturating_add(delay_us);
+
+            // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
+            let is_fraud = rules.logic.gives_rewards()
+                && labels::is_labeled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
+            let outcome = if is_fraud { Outcome::Reject } else { decision.evaluation.outcome };
+
+            Partitions::all(tx, &rules.sources).with_savepoint(|partitions| {
+                decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
+            })
+        }
+    };
+    let Err(error) = result else { return Ok(Firing::Done) };
+
+    // A retry needs the decision, which is retained for at least the TTL.
+    let ttl_us = policy.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us);
+    let retry_us = retry_wait_us(&error, due_us - decision.decided_us - delay_us)
+        .map(|wait_us| now_us + wait_us)
+        .filter(|retry_us| retry_us - decision.decided_us < ttl_us);
+    if retry_us.is_none() {
+        let values = decision.event_for(&rules.event);
+        notifications::publish_failure(rules, &mut Partitions::all(tx, &rules.sources), Some(&id), &values)?;
+    }
+
+    let reason = format!("rule {} of {}: {error}", notifications::rule_names(rules), rules.id.full_name);
+    Ok(Firing::Failed { reason, retry_us })
+}
+
+/// Returns the wait before the next attempt, if any, of a timer that has been postponed by `postponed_us`.
+fn retry_wait_us(error: &Abort, postponed_us: i64) -> Option<i64> {
+    match error {
+        Abort::Unavailable(_) => Some(postponed_us.clamp(UNAVAILABLE_WAIT_US, WAIT_US_MAX)),
+        _ if postponed_us >= WAIT_US_MAX => None,
+        _ => Some((postponed_us * BACKOFF_FACTOR).clamp(WAIT_US_MIN, WAIT_US_MAX)),
+    }
 }

@@ -3,13 +3,20 @@
 
 use super::{RulesService, deployment, jobs::Job};
 use rustc_hash::FxHashMap;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{CallError, models, system};
 use tollgate_rules::{
     Policy, PolicyName,
-    runtime::{guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
+    runtime::{
+        guards::GuardMonitor,
+        schedules::ScheduleRecord,
+        timers::{TimerFailure, TimerPace},
+    },
 };
 use tollgate_sys::clock;
 
@@ -81,15 +88,24 @@ async fn fire_timers(service: &RulesService) {
                 Ok(report) => {
                     pace.record_success();
                     for failure in &report.failures {
-                        tracing::error!("cannot write a finding: {failure}");
+                        tracing::error!("a delayed rule failed: {failure}");
                     }
+                    if !report.skipped.is_empty() {
+                        tracing::warn!(
+                            decisions = report.skipped.join(","),
+                            "skipped delayed rules that were removed or whose events have expired"
+                        );
+                    }
+
                     next_us = report.next_us;
                     seen = counts;
                 }
                 Err(error) => {
-                    if matches!(&error, CallError::Failed(failure) if failure.kind == FailureKind::Interrupted)
+                    if let CallError::Failed(failure) = &error
+                        && !matches!(failure.kind, FailureKind::NoSpace | FailureKind::OutcomeUnknown)
                     {
-                        pace.record_cancellation();
+                        let is_unavailable = failure.kind == FailureKind::Unavailable;
+                        pace.record_failure(TimerFailure { reason: error.to_string(), is_unavailable });
                     }
                     if !error.is_temporary() {
                         tracing::error!(%error, "cannot fire timers");
@@ -140,15 +156,19 @@ async fn watch_guards(service: &RulesService) {
 
 async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
+    let mut retry_at = FxHashMap::<String, Instant>::default();
     loop {
-        let mut pause = SCHEDULE_TICK;
+        retry_at.retain(|_, time| clock::now() < *time);
         for policy in wait_for_policies(service, |policy| policy.trigger.schedule.is_some()).await {
             let schedule = policy.trigger.schedule.as_ref().expect("the policies were filtered by schedule");
             let period_us = schedule.period_us(clock::wall_us());
 
             // A changed schedule must be recorded immediately, even if the current period is the same.
             let run = (schedule.description.clone(), period_us);
-            if done.get(&policy.id.full_name) == Some(&run) || service.router.is_refusing() {
+            if done.get(&policy.id.full_name) == Some(&run)
+                || retry_at.contains_key(&policy.id.full_name)
+                || service.router.is_refusing()
+            {
                 continue;
             }
 
@@ -164,12 +184,12 @@ async fn run_schedules(service: &Arc<RulesService>) {
                         policy = policy.id.full_name,
                         "scheduled run failed and will be retried: {error}"
                     );
-                    pause = RETRY_DELAY;
+                    retry_at.insert(policy.id.full_name.clone(), clock::now() + RETRY_DELAY);
                 }
             }
         }
 
-        sleep(pause).await;
+        sleep(SCHEDULE_TICK).await;
     }
 }
 

@@ -28,7 +28,7 @@ use tollgate_analysis::{
 };
 use tollgate_node::{
     calls::{
-        models,
+        CallError, models,
         request::{self, RequestContext},
         system,
     },
@@ -36,7 +36,11 @@ use tollgate_node::{
 };
 use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
-use tollgate_rules::{PolicyName, runtime::schedules::ScheduleStep};
+use tollgate_rules::{
+    PolicyName,
+    model::Schedule,
+    runtime::schedules::{ScheduleStep, require_schedule},
+};
 use tollgate_schema::catalog::PackDef;
 use tollgate_storage::{
     ReadSnapshot,
@@ -371,12 +375,60 @@ impl Job {
         self.begin("judging", Some(entities as u64));
         for keys in turns.batches(BATCH_SIZE) {
             let count = keys.len();
-            changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
+            let step = ScheduleStep { policy: name.clone(), period_us, keys, is_due, has_failed: false };
+            changed += self.run_batch(require_schedule(policy)?, &step)?;
             for _ in 0..count {
                 self.step()?;
             }
         }
 
         Ok(ScheduledRunResult { policy: name.policy.clone(), entities, changed })
+    }
+
+    /// Evaluates a batch of entities. If it fails, they are evaluated separately, so that one entity cannot
+    /// keep a run from reaching the others. A manual run instead returns that entity's error to its caller.
+    fn run_batch(&self, schedule: &Schedule, batch: &ScheduleStep) -> Result<u64> {
+        if let Ok(changed) = self.try_step(schedule, batch)? {
+            return Ok(changed);
+        }
+
+        // Progress is recorded by turn, so the rare entities that share one stay together.
+        let mut changed = 0;
+        for keys in batch.keys.chunk_by(|left, right| schedule.turn_us(0, left) == schedule.turn_us(0, right))
+        {
+            let step = ScheduleStep { policy: batch.policy.clone(), keys: keys.to_vec(), ..*batch };
+            match self.try_step(schedule, &step)? {
+                Ok(count) => changed += count,
+                Err(error) if !step.is_due => return Err(error),
+                Err(error) => {
+                    let PolicyName { pack, policy } = &step.policy;
+                    tracing::error!("the scheduled run of {pack}.{policy} skips an entity: {error}");
+                    self.call(ScheduleStep { has_failed: true, ..step })?;
+                }
+            }
+        }
+
+        Ok(changed)
+    }
+
+    /// Runs a step. The inner error is one that its entities may have caused.
+    fn try_step(&self, schedule: &Schedule, step: &ScheduleStep) -> Result<Result<u64>> {
+        let started = clock::now();
+        let error = match self.call(step.clone()) {
+            Ok(changed) => return Ok(Ok(changed)),
+            Err(error) => error,
+        };
+
+        let registry = self.service.router.registry();
+        let current = require_schedule(registry.policies().find(&step.policy)?)?;
+        if current.description != schedule.description
+            || error.downcast_ref().is_none_or(CallError::is_temporary)
+        {
+            return Err(error);
+        }
+
+        // The step may have blocked all partitions until its time limit, so let the waiting calls run.
+        std::thread::park_timeout(started.elapsed());
+        Ok(Err(error))
     }
 }
