@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32};
 use tollgate_api_http::{
     route,
-    routing::{Routes, Subject},
+    routing::{Idempotency, Routes, Subject},
 };
 use tollgate_casework::{
     links::EntityLinks,
@@ -51,7 +51,14 @@ pub(crate) fn routes() -> Routes {
         route!(get_casework_overview, Read(Decisions), Leader, Retry),
         route!(list_appeals, Read(Review), Leader, Retry),
         route!(get_ledger_statement, Read(Decisions), Leader, Retry, subject = Subject::Entity),
-        route!(add_ledger_entry, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(
+            add_ledger_entry,
+            Change(Review),
+            Leader,
+            Retry,
+            subject = Subject::Entity,
+            idempotency = Idempotency::Handled
+        ),
         route!(appeal_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),
         route!(uphold_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),
         route!(revoke_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),

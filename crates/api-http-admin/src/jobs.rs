@@ -31,7 +31,10 @@ use tollgate_analysis::{
     changes::Baseline,
     results::{BacktestResult, PackReport},
 };
-use tollgate_api_http::{route, routing::Routes};
+use tollgate_api_http::{
+    route,
+    routing::{Idempotency, Routes},
+};
 use tollgate_procedures::abort::Abort;
 use tollgate_rules::PolicyName;
 use tollgate_services::rules::jobs::{
@@ -62,8 +65,8 @@ impl JobState {
 
 pub(crate) fn routes() -> Routes<JobState> {
     let mut routes = vec![
-        route!(backtest_pack, Read(Rules), Leader, Retry),
-        route!(report_pack, Read(Rules), Leader, Retry),
+        route!(backtest_pack, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent),
+        route!(report_pack, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent),
         route!(erase_entity, Change(Admin), Leader, NoRetry, reads_rows = true),
         route!(run_policy, Change(Rules), Leader, NoRetry),
     ];

@@ -9,7 +9,10 @@ use crate::{
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tollgate_api_http::{route, routing::Routes};
+use tollgate_api_http::{
+    route,
+    routing::{Idempotency, Routes},
+};
 use tollgate_authoring::editing::{
     self, PolicyEdit,
     outline::{self, PolicyOutline, RuleFunction},
@@ -50,7 +53,14 @@ pub(crate) struct EditedPack {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(edit_pack, Read(Rules), Leader, Retry, reads_rows = false)]
+    vec![route!(
+        edit_pack,
+        Read(Rules),
+        Leader,
+        Retry,
+        reads_rows = false,
+        idempotency = Idempotency::Inherent
+    )]
 }
 
 /// List or edit the rules in pack files

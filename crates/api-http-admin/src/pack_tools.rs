@@ -9,7 +9,10 @@ use crate::{
 };
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use tollgate_api_http::{route, routing::Routes};
+use tollgate_api_http::{
+    route,
+    routing::{Idempotency, Routes},
+};
 use tollgate_authoring::scaffold::{self, ColumnProfile, FileProfile, PackOptions, Row, Source};
 use tollgate_node::calls::models;
 use tollgate_services::rules::{deployment::version, pack_tests};
@@ -23,8 +26,22 @@ const CHOICES_MAX: usize = 64;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(generate_pack, Read(Rules), Leader, Retry, reads_rows = false),
-        route!(test_pack, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(
+            generate_pack,
+            Read(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
+        route!(
+            test_pack,
+            Read(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
         route!(get_pack_tests, Read(Rules), Leader, Retry, reads_rows = false),
     ]
 }

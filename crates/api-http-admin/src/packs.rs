@@ -16,7 +16,10 @@ use axum::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tollgate_api_http::{route, routing::Routes};
+use tollgate_api_http::{
+    route,
+    routing::{Idempotency, Routes},
+};
 use tollgate_config::limits;
 use tollgate_node::{
     calls::{
@@ -55,12 +58,33 @@ pub(crate) fn routes() -> Routes {
     vec![
         route!(list_packs, Read(Decisions), Leader, Retry, reads_rows = false),
         route!(get_pack_version, Read(Decisions), Leader, Retry, reads_rows = false),
-        route!(pull_pack, Read(Decisions), Leader, Retry, reads_rows = false),
+        route!(
+            pull_pack,
+            Read(Decisions),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
         route!(deploy_pack, Change(Rules), Leader, Retry, reads_rows = false),
-        route!(check, Read(Rules), Leader, Retry, reads_rows = false),
-        route!(diff_pack, Read(Rules), Leader, Retry, reads_rows = false),
+        route!(check, Read(Rules), Leader, Retry, reads_rows = false, idempotency = Idempotency::Inherent),
+        route!(
+            diff_pack,
+            Read(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
         route!(shadow_pack, Change(Rules), Leader, Retry, reads_rows = false),
-        route!(roll_back_pack, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(
+            roll_back_pack,
+            Change(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Handled
+        ),
         route!(get_pending_deployment, Read(Decisions), Leader, Retry, reads_rows = false),
         route!(cancel_pending_deployment, Change(Rules), Leader, Retry, reads_rows = false),
         route!(get_pack_history, Read(Decisions), Leader, Retry, reads_rows = false),
@@ -388,6 +412,9 @@ pub struct PackDeployment {
     /// Whether to deploy without running the pack's test cases.
     #[serde(default)]
     pub skip_tests: bool,
+    /// Whether to deploy even if that deletes or orphans stored data, as a shorter TTL does.
+    #[serde(default)]
+    pub allow_breaking_changes: bool,
 }
 
 /// The guards to place on new and changed rules.
@@ -441,6 +468,7 @@ async fn deploy_pack(
         ..deploy_request((&context, &name), &caller, &headers, request.author, request.note).await?
     };
     deployment.skips_tests = request.skip_tests;
+    deployment.allows_breaking_changes = request.allow_breaking_changes;
     if let Some(bases) = request.bases {
         let bases = parse_bases(&bases)?;
         let author = deployment.author.clone();

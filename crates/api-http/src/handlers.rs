@@ -142,7 +142,9 @@ impl Handlers {
             caller.require(permission, &action)?;
         }
 
-        if let Err(error) = query_check::check(route, request.uri()) {
+        let checked =
+            query_check::check(route, request.uri()).and_then(|()| route.check_idempotency_key(&request));
+        if let Err(error) = checked {
             // A client that is still sending its body would otherwise see a broken connection.
             let _ = body::read_raw(request.into_body()).await;
             return Err(error);

@@ -11,7 +11,7 @@ use crate::{
     max_age::MaxAge,
     procedures::json_response,
     route,
-    routing::{Protocol, Routes},
+    routing::{Idempotency, Protocol, Routes},
     sql::{Statements, run},
 };
 use axum::{
@@ -88,7 +88,8 @@ pub(crate) fn routes() -> Routes {
         Retry,
         protocol = Protocol::Mcp,
         runs_sql = true,
-        is_long_running = true
+        is_long_running = true,
+        idempotency = Idempotency::Inherent
     )]
 }
 

@@ -7,7 +7,7 @@ use crate::{
     budget,
     error::{ApiError, Result},
     route,
-    routing::Routes,
+    routing::{Idempotency, Routes},
 };
 use axum::extract::{Path, State};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -20,8 +20,22 @@ use utoipa::ToSchema;
 pub(crate) fn routes() -> Routes {
     vec![
         route!(list_model_files, Read(Decisions), Leader, Retry, reads_rows = false),
-        route!(begin_model_upload, Change(Rules), Leader, Retry, reads_rows = false),
-        route!(upload_model_chunk, Change(Rules), Leader, Retry, reads_rows = false),
+        route!(
+            begin_model_upload,
+            Change(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
+        route!(
+            upload_model_chunk,
+            Change(Rules),
+            Leader,
+            Retry,
+            reads_rows = false,
+            idempotency = Idempotency::Inherent
+        ),
         route!(download_model_chunk, Read(Decisions), Leader, Retry, reads_rows = false),
         route!(remove_model_file, Change(Admin), Leader, Retry),
     ]

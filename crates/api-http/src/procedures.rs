@@ -9,7 +9,7 @@ use crate::{
     parameters::{ProcedureCall, RawParameters},
     results::{ProcedureResult, described_types},
     route,
-    routing::{Routes, Subject},
+    routing::{Idempotency, Routes, Subject},
 };
 use axum::{
     body::Body,
@@ -33,7 +33,14 @@ pub(crate) struct Destination {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(call_procedure, Login, Leader, Retry, subject = Subject::Procedure)]
+    vec![route!(
+        call_procedure,
+        Login,
+        Leader,
+        Retry,
+        subject = Subject::Procedure,
+        idempotency = Idempotency::Handled
+    )]
 }
 
 /// Call a stored procedure by name

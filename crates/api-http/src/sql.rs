@@ -12,7 +12,7 @@ use crate::{
     procedures::identity,
     results::ResultTable,
     route,
-    routing::Routes,
+    routing::{Idempotency, Routes},
 };
 use axum::{
     Extension,
@@ -114,7 +114,14 @@ impl ResponseFormat {
 
 pub(crate) fn routes() -> Routes {
     // The SQL service authorizes and audits each statement.
-    vec![route!(run_sql, Read(SqlRead), LeaderOrReplica, Retry, runs_sql = true)]
+    vec![route!(
+        run_sql,
+        Read(SqlRead),
+        LeaderOrReplica,
+        Retry,
+        runs_sql = true,
+        idempotency = Idempotency::Handled
+    )]
 }
 
 /// Run SQL and return JSON, CSV, Arrow or Parquet

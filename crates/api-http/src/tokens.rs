@@ -1,5 +1,7 @@
 //! `POST /api/v1/tokens`: tokenizes card or phone numbers for use in lists and queries. The numbers are sent
 //! in the body, because proxies log URLs.
+//!
+//! `GET /api/v1/tokens/data-key` returns the setting with which another database computes the same tokens.
 
 use crate::{
     AppState,
@@ -7,17 +9,22 @@ use crate::{
     body,
     error::{ApiError, Result},
     route,
-    routing::Routes,
+    routing::{Idempotency, Routes},
 };
 use axum::{body::Body, extract::State};
 use serde::{Deserialize, Serialize};
 use tollgate_config::limits::TOKEN_NUMBERS_MAX;
-use tollgate_rules::formats::tokens::{INVALID_NUMBER, NO_KEY};
+use tollgate_node::{calls::system, security::token_key};
+use tollgate_procedures::builtin::data_key::DataKeyRead;
+use tollgate_rules::formats::tokens::NO_KEY;
 use utoipa::ToSchema;
 
 pub(crate) fn routes() -> Routes {
     // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.
-    vec![route!(tokenize, Read(Personal), Leader, Retry)]
+    vec![
+        route!(tokenize, Read(Personal), Leader, Retry, idempotency = Idempotency::Inherent),
+        route!(get_data_key, Read(Admin), Leader, Retry),
+    ]
 }
 
 /// The numbers to tokenize.
@@ -58,8 +65,28 @@ async fn tokenize(State(context): AppState, body: Body) -> Result<Json<TokenList
     }
 
     let tokens = numbers.iter().enumerate().map(|(position, number)| {
-        key.token(number).ok_or_else(|| ApiError::parameter(&format!("numbers[{position}]"), INVALID_NUMBER))
+        key.token(number).map_err(|reason| ApiError::parameter(&format!("numbers[{position}]"), reason))
     });
     let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
     Ok(Json(TokenList { tokens }))
+}
+
+/// The key from which tokens are derived.
+#[derive(Serialize, ToSchema)]
+struct EncryptedDataKey {
+    /// The value for the `token_data_key` setting. It is encrypted with the token key.
+    token_data_key: String,
+}
+
+/// Get the encrypted data key
+#[utoipa::path(
+    get,
+    path = "/api/v1/tokens/data-key",
+    tag = "tokens",
+    responses((status = 200, description = "The encrypted data key.", body = EncryptedDataKey)),
+)]
+async fn get_data_key(State(context): AppState) -> Result<Json<EncryptedDataKey>> {
+    let stored = system::call(&context.router, Some(0), DataKeyRead {}).await?;
+    let stored = stored.ok_or_else(|| ApiError::not_found(NO_KEY))?;
+    Ok(Json(EncryptedDataKey { token_data_key: token_key::export(&stored) }))
 }

@@ -98,3 +98,24 @@ fn sql_rejects_a_key_unless_it_is_read_only() {
     assert_eq!(sql(r#"{"sql": "SELECT * FROM accounts", "read_only": true}"#).status, 200);
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
 }
+
+#[test]
+fn routes_that_do_not_deduplicate_reject_a_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let send = |method, path| server.connect().send(method, path, &[("Idempotency-Key", "k")], b"{}");
+
+    for (method, path) in [
+        ("POST", "/api/v1/comments"),
+        ("POST", "/api/v1/cases/next"),
+        ("POST", "/api/v1/webhooks/w/rotate-secret"),
+        ("DELETE", "/api/v1/users/u"),
+        ("GET", "/api/1.0/?Procedure=Pay"),
+    ] {
+        let expected = (422, "invalid_parameter".to_string(), Some("Idempotency-Key".to_string()));
+        assert_eq!(send(method, path).error(), expected, "{method} {path}");
+    }
+
+    assert_eq!(send("GET", "/api/v1/packs").status, 200);
+    assert!(!send("POST", "/api/v1/packs/p/check").body.contains("Idempotency-Key"));
+}

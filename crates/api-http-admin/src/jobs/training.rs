@@ -23,7 +23,10 @@ use std::{
     time::Duration,
 };
 use tokio::{runtime::Handle, sync::mpsc};
-use tollgate_api_http::{route, routing::Routes};
+use tollgate_api_http::{
+    route,
+    routing::{Idempotency, Routes},
+};
 use tollgate_services::rules::jobs::JobEvent;
 use utoipa::ToSchema;
 
@@ -51,7 +54,7 @@ pub struct TrainingSetRequest {
 }
 
 pub(super) fn routes() -> Routes<JobState> {
-    vec![route!(export_training_set, Read(Rules), Leader, Retry)]
+    vec![route!(export_training_set, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent)]
 }
 
 /// Export the features and labels of past events

@@ -80,6 +80,17 @@ pub enum RetrySafety {
     NoRetry,
 }
 
+/// The treatment of the `Idempotency-Key` header, with which a client declares that it may repeat a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Idempotency {
+    /// A request that has the header and can change state is rejected. This is the default.
+    Unsupported,
+    /// The header is not needed, because repeating a request has no further effect.
+    Inherent,
+    /// The handler deduplicates the request by its key, or rejects it if a repetition would have an effect.
+    Handled,
+}
+
 /// The API that a route belongs to, which determines its content types and error format.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -118,6 +129,7 @@ pub struct Properties {
     pub requirement: Requirement,
     pub locality: Locality,
     pub retry_safety: RetrySafety,
+    pub idempotency: Idempotency,
     pub protocol: Protocol,
     pub subject: Subject,
     /// Whether the handler can read stored events or values derived from them. If the caller may see personal
@@ -151,6 +163,7 @@ impl Properties {
             requirement,
             locality,
             retry_safety,
+            idempotency: Idempotency::Unsupported,
             protocol: Protocol::Native,
             subject: Subject::Other,
             runs_sql: false,

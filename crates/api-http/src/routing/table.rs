@@ -4,9 +4,10 @@
 //! own axum router, which guarantees that a request only reaches the handler that it was authorized for.
 
 use super::{
-    Declaration, Locality, Permission, Properties, Protocol, Requirement, RetrySafety, Routes, Subject,
+    Declaration, Idempotency, Locality, Permission, Properties, Protocol, Requirement, RetrySafety, Routes,
+    Subject,
 };
-use crate::{error::ApiError, policies::path_not_found};
+use crate::{error::ApiError, policies::path_not_found, procedures::identity};
 use axum::{
     Router,
     extract::Request,
@@ -23,12 +24,14 @@ use utoipa::openapi::{Components, Paths};
 /// The properties of policy endpoints. They change with each deployment, so they are not in the table.
 const POLICY: Properties = Properties {
     protocol: Protocol::Policy,
+    idempotency: Idempotency::Handled,
     ..Properties::new(Requirement::Login, Locality::Leader, RetrySafety::Retry)
 };
 
 /// The properties of a reserved path that has no route. It may be a mistyped path with an entity key.
 const UNKNOWN: Properties = Properties {
     subject: Subject::Entity,
+    idempotency: Idempotency::Inherent,
     ..Properties::new(Requirement::Change(Permission::Admin), Locality::Leader, RetrySafety::Retry)
 };
 
@@ -161,6 +164,22 @@ impl Endpoint {
 }
 
 impl MatchedRoute<'_> {
+    /// Rejects an `Idempotency-Key` that would not make the request safe to repeat.
+    pub(crate) fn check_idempotency_key(&self, request: &Request) -> Result<(), ApiError> {
+        // VoltDB's API also calls procedures with GET.
+        let is_read = request.method().is_safe() && self.properties.protocol != Protocol::VoltDb;
+        if is_read
+            || self.properties.idempotency != Idempotency::Unsupported
+            || identity(request.headers())?.is_none()
+        {
+            return Ok(());
+        }
+
+        let reason = "this endpoint does not deduplicate requests; remove the Idempotency-Key header, and \
+                      check whether a request took effect before you repeat it";
+        Err(ApiError::parameter("Idempotency-Key", reason))
+    }
+
     /// Runs the handler of a built-in route.
     pub(crate) async fn call(&self, request: Request) -> Response {
         match self.endpoint {
