@@ -21,6 +21,9 @@ pub trait Callee: Send + Sync {
     /// Returns the lowercase names and the types of the result columns.
     fn columns(&self) -> &[(String, Type)];
 
+    /// Returns whether a result column is a token.
+    fn returns_token(&self, position: usize) -> bool;
+
     /// Returns the personal data that the result can contain.
     fn personal_reads(&self, catalog: &Catalog) -> PersonalReads;
 

@@ -53,6 +53,21 @@ pub fn procedures() -> Vec<Procedure> {
     loaders.map(|loader| Procedure { takes_rows: true, ..loader }).into()
 }
 
+/// Converts the parameters of `@LoadSinglepartitionTable` to those of `@LoadMultipartitionTable` if a table
+/// is partitioned by a token. Clients group rows by their numbers, whose tokens belong to other partitions.
+pub fn redistributed(catalog: &Catalog, set: &[u8]) -> Option<Vec<u8>> {
+    let mut reader = ParamReader::new(set).ok()?;
+    let count = u16::try_from(reader.total().checked_sub(1)?).ok()?;
+    reader.next_param().ok()?;
+    let groups = reader.rest();
+
+    let names = reader.map_while(Result::ok).step_by(3);
+    let mut tables = names.filter_map(|name| catalog.find(name.as_str()?)).map(|id| catalog.table(id));
+    tables
+        .any(|table| table.partition_column.is_some_and(|column| table.columns[column].is_token()))
+        .then(|| [&count.to_be_bytes()[..], groups].concat())
+}
+
 /// One `table, upsert, rows` parameter group.
 struct Load<'a> {
     table: TableId,

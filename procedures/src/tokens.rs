@@ -109,7 +109,7 @@ fn single_parameter(write: impl FnOnce(&mut ParamWriter<'_>)) -> Vec<u8> {
     set
 }
 
-/// Returns the converted argument as a parameter set, or `None` if it needs no conversion.
+/// Returns the converted argument as a parameter set, or `None` if it is NULL.
 fn tokenize_argument(
     key: Option<&dyn Tokenizer>,
     raw: RawParam<'_>,
@@ -121,7 +121,7 @@ fn tokenize_argument(
     };
 
     match raw {
-        _ if is_converted(raw) => Ok(None),
+        _ if is_null(&raw, TOKEN.storage) => Ok(None),
         RawParam::Array(elements) => {
             let tokens = elements.map(convert).collect::<Result<Vec<_>, _>>()?;
             let tokens = Vec::from_iter(tokens.iter().map(Option::as_deref));

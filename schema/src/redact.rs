@@ -1,4 +1,5 @@
-//! Redaction of card numbers in text that has no type: errors, logs, notes and dead letters.
+//! Redaction of card numbers in text that has no type: errors, logs, the audit log, notes and dead letters.
+//! An ID can look like a card number, so keys, results and values that rules read must never be redacted.
 //!
 //! A card number has 13 to 19 digits, the prefix and length of a payment network, and a valid check digit. No
 //! network starts with 1, which excludes current Unix times in every unit. All digits but the last four
@@ -18,8 +19,47 @@ const HASH_DIGITS_MIN: usize = 24;
 /// The names of the system table columns that hold text written by people.
 const FREE_TEXT_COLUMNS: [&str; 7] = ["APPEAL", "BODY", "LAST_ERROR", "NOTE", "REASON", "REASONS", "RULING"];
 
-/// Returns the position of each card number, including the separators between its groups.
+/// The separators between the groups of a card number.
+const SEPARATORS: [&str; 8] = [" ", "-", ".", "/", "+", "_", "\u{a0}", "\u{2013}"];
+
+/// Returns the position of each card number, including the separators between its groups. A number can be
+/// percent-encoded, as in a URL. The positions can overlap.
 pub fn card_numbers(bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let mut encoded = Vec::new();
+    if bytes.contains(&b'%') {
+        let (decoded, offsets) = percent_decode(bytes);
+        encoded.extend(plain_numbers(&decoded).map(|number| offsets[number.start]..offsets[number.end]));
+    }
+
+    // The text is also searched as it is, because a percent sign can be a wildcard.
+    plain_numbers(bytes).chain(encoded)
+}
+
+/// Returns the decoded bytes, and the original offsets of each of them and of the end.
+fn percent_decode(bytes: &[u8]) -> (Vec<u8>, Vec<usize>) {
+    let hex_at = |offset: usize| char::from(*bytes.get(offset)?).to_digit(16);
+    let mut decoded = Vec::new();
+    let mut offsets = vec![0];
+    let mut next = 0;
+
+    while let Some(mut byte) = bytes.get(next).copied() {
+        next += 1;
+        // Repeat to undo multiple encoding, such as `%2520` for a space.
+        while byte == b'%'
+            && let Some((high, low)) = hex_at(next).zip(hex_at(next + 1))
+        {
+            byte = (high * 16 + low) as u8;
+            next += 2;
+        }
+
+        decoded.push(byte);
+        offsets.push(next);
+    }
+
+    (decoded, offsets)
+}
+
+fn plain_numbers(bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut next = 0;
     std::iter::from_fn(move || {
         loop {
@@ -107,17 +147,19 @@ fn card_number_end(bytes: &[u8], start: usize) -> Option<usize> {
 
     // A printed number starts with a group of four digits, and has one kind of separator. What follows it,
     // such as an expiry date, can look like another group.
-    let separator = *bytes.get(end).filter(|byte| matches!(byte, b' ' | b'-' | b'.'))?;
+    let separator = SEPARATORS.into_iter().map(str::as_bytes).find(|text| bytes[end..].starts_with(text))?;
     let mut digits = bytes[start..end].to_vec();
     let mut longest = None;
-    while bytes.get(end) == Some(&separator) && digits.len() < DIGITS_MAX {
-        let group = &bytes[end + 1..][..digit_count(&bytes[end + 1..])];
+    while let Some(rest) = bytes[end..].strip_prefix(separator)
+        && digits.len() < DIGITS_MAX
+    {
+        let group = &rest[..digit_count(rest)];
         if !(1..=6).contains(&group.len()) {
             break;
         }
 
         digits.extend_from_slice(group);
-        end += 1 + group.len();
+        end += separator.len() + group.len();
         if is_valid(&digits) {
             longest = Some(end);
         }
@@ -184,6 +226,18 @@ mod tests {
         ] {
             assert_eq!(text(original), expected);
         }
+    }
+
+    #[test]
+    fn card_numbers_are_redacted_in_any_notation() {
+        let digits = |original: &str| text(original).replace(|character: char| !character.is_numeric(), "");
+        for separator in ["", " ", "-", ".", "/", "+", "_", "%20", "%2F", "%2520", "%C2%A0", "\u{2013}"] {
+            let number = ["4012", "8888", "8888", "1881"].join(separator);
+            assert_eq!(digits(&format!("GET /card-{number}/give")), "1881", "{separator}");
+        }
+
+        assert_eq!(text("%34012888888881%38%38%31"), "%**************%**%38%31");
+        assert_eq!(text("LIKE '%4012888888881881%'"), "LIKE '%************1881%'");
     }
 
     #[test]

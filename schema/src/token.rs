@@ -9,12 +9,12 @@ use crate::{
     refinement::{DeclaredType, Refinement},
     types::Type,
 };
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt};
 
 /// The start of every token.
 pub const TOKEN_PREFIX: &str = "tok_";
 
-/// The length of every token: the prefix, and 128 bits in hexadecimal.
+/// The length of every token: the prefix, and a 96-bit hash and a [`KeyId`] in hexadecimal.
 pub const TOKEN_BYTES: usize = TOKEN_PREFIX.len() + 32;
 
 /// The type written as `TOKEN`.
@@ -22,10 +22,6 @@ pub const TOKEN: DeclaredType = DeclaredType {
     storage: Type::Varchar { max: TOKEN_BYTES as u32, in_bytes: true },
     refinement: Some(Refinement::Token),
 };
-
-/// The error for a value that cannot be tokenized. It deliberately omits the value.
-pub const INVALID_NUMBER: &str =
-    "must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )";
 
 /// The error for an operation that needs a token key when none is configured.
 pub const NO_KEY: &str = "no token key is configured; set token_key_file or token_key_command on the server";
@@ -42,32 +38,100 @@ pub fn is_stored_token(bytes: &[u8]) -> bool {
     bytes.len() == TOKEN_BYTES && bytes.strip_prefix(TOKEN_PREFIX.as_bytes()).is_some_and(is_hex)
 }
 
-/// The holder of the token key.
-pub trait Tokenizer: Send + Sync {
-    /// Returns the token of a number, or `None` if the number is [invalid](INVALID_NUMBER).
-    fn tokenize(&self, number: &str) -> Option<String>;
+/// Returns the tokens that occur in a text.
+pub fn find_all(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_')
+        .filter(|word| is_token(word))
 }
 
-/// The reason that a value cannot be converted to a token.
+/// The random, public ID of a data key, with which each of its tokens ends. A token reset keeps the upper
+/// half, so that a database recognizes its earlier tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyId(pub u32);
+
+impl KeyId {
+    /// Returns the ID of the key that computed a token, or `None` if the text is not a token.
+    pub fn of(text: &str) -> Option<KeyId> {
+        let digits = text.get(TOKEN_BYTES - 8..).filter(|_| is_token(text))?;
+        u32::from_str_radix(digits, 16).ok().map(KeyId)
+    }
+
+    /// Returns the ID of the key that replaces this one in a token reset.
+    pub fn successor(self, random: u16) -> KeyId {
+        KeyId(self.0 ^ u32::from(random.max(1)))
+    }
+
+    /// Checks that a token of the key `found` can stand for a number.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless that is this key.
+    pub fn check(self, found: KeyId) -> Result<(), TokenizeError> {
+        match self.0 ^ found.0 {
+            0 => Ok(()),
+            1..=0xffff => Err(TokenizeError::Retired),
+            _ => Err(TokenizeError::Foreign { found, expected: self }),
+        }
+    }
+
+    /// Checks that a value can be looked up. Rows from before a token reset can still be found and erased.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value is a token of another database.
+    pub fn check_lookup(self, text: &str) -> Result<(), TokenizeError> {
+        match KeyId::of(text).map(|found| self.check(found)) {
+            Some(foreign @ Err(TokenizeError::Foreign { .. })) => foreign,
+            _ => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+/// The holder of the data key.
+pub trait Tokenizer: Send + Sync {
+    /// Returns the token of a number. A token of this key is returned unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the number is invalid, or is a token of another key.
+    fn tokenize<'t>(&self, text: &'t str) -> Result<Cow<'t, str>, TokenizeError>;
+}
+
+/// The reason that a value cannot be converted to a token. The messages deliberately omit the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenizeError {
-    #[error("{INVALID_NUMBER}")]
+    #[error("must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )")]
     Invalid,
     #[error("{NO_KEY}")]
     NoKey,
+    #[error(
+        "is a token of another database (key ID {found}, expected {expected}); use the number, or share \
+         the data key with token_data_key"
+    )]
+    Foreign { found: KeyId, expected: KeyId },
+    #[error("is a token from before a token reset; use the number")]
+    Retired,
+    #[error("would not match the earlier rows; use only numbers, or only the tokens of one database")]
+    Mixed,
 }
 
 /// Converts a number to its token. A token is returned unchanged, and needs no key.
 ///
 /// # Errors
 ///
-/// Fails if the number is invalid or there is no key.
+/// Fails if the key rejects the value, or if it is a number and there is no key.
 pub fn convert<'t>(key: Option<&dyn Tokenizer>, text: &'t str) -> Result<Cow<'t, str>, TokenizeError> {
-    if is_token(text) {
-        return Ok(text.into());
+    match key {
+        Some(key) => key.tokenize(text),
+        None if is_token(text) => Ok(text.into()),
+        None => Err(TokenizeError::NoKey),
     }
-
-    key.ok_or(TokenizeError::NoKey)?.tokenize(text).map(Cow::Owned).ok_or(TokenizeError::Invalid)
 }
 
 impl ColumnDef {

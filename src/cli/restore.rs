@@ -141,6 +141,7 @@ impl Restore {
             data_dir: data_dir.clone(),
             token_key_file: self.new_token_key_file.clone().unwrap_or_default(),
             token_key_command: self.new_token_key_command.clone().unwrap_or_default(),
+            token_data_key: String::new(),
             ..config
         };
         let new = WrappingKey::load(&rotated).context("cannot load the new token key")?;

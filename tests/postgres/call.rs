@@ -101,10 +101,14 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
 
     deploy(6);
     let mut client = PostgresClient::connect(server.postgres);
-    let body = "DECLARE result text; BEGIN FOR i IN 1..8 LOOP
-        SELECT action INTO result FROM pay(('tok_' || md5(i::text))::token, phone);
+    let tokens = server.post_ok("/api/v1/tokens", r#"{"numbers": ["1"]}"#);
+    let suffix = &tokens["tokens"][0].as_str().unwrap()[5..];
+    let body = &format!(
+        "DECLARE result text; BEGIN FOR i IN 1..8 LOOP
+        SELECT action INTO result FROM pay(('tok_' || i || '{suffix}')::token, phone);
         actions := concat(actions, left(result, 1));
-        END LOOP; END";
+        END LOOP; END"
+    );
     assert_like(&client.query(&procedure("burst(phone bigint, OUT actions text)", body)), "C CREATE…");
     assert_eq!(client.query("CALL burst(1, NULL)"), "T; D AAAAAARR; C CALL; Z I");
 

@@ -9,6 +9,7 @@ use rdkafka::{Message as _, message::Headers as _};
 use serde_json::{Value as Json, json};
 use tollgate_schema::{
     codec::TableHeader,
+    token::KeyId,
     types::{TEXT, Type},
     value::Value,
 };
@@ -26,7 +27,7 @@ const SCHEMA: &str = "
 
 const POLICY: &str = "policy = 'pay'\nentities.holder = 'card'\nlists.stolen = 'card'\nhttp.path = '/pay'
     event = { table = 'pays', id = 'id', time = 'at', time_mode = 'event', tokens = ['card'] }
-    otherwise.action = 'PASS'";
+    otherwise.action = 'PASS'\nhttp.answer.paid_with = 'card'";
 
 fn start() -> Server {
     let shell = "echo a-key-that-is-long-enough-for-tokens >key";
@@ -221,6 +222,12 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
         "EXISTS (SELECT 1 FROM (SELECT card AS alias FROM accounts GROUP BY card) g WHERE alias = 'PAN')",
         "EXISTS (SELECT card FROM accounts INTERSECT SELECT word FROM plain)",
         "card = CAST('PAN' AS TOKEN)",
+        "CAST(card AS VARCHAR) = 'PAN'",
+        "CAST(card AS TEXT) = 'PAN'",
+        "lower(card) = CAST('PAN' AS TOKEN)",
+        "CAST(CASE WHEN n = 0 THEN card ELSE '12345' END AS VARCHAR) = '12345'",
+        "'total' IN (SELECT card FROM accounts UNION SELECT 'total')",
+        "EXISTS (SELECT CAST(card AS TEXT) FROM accounts GROUP BY CAST(card AS TEXT))",
     ] {
         let query = format!("SELECT count(*) FROM accounts WHERE {condition}");
         clients.sql(&query, "T; D 1; …");
@@ -231,11 +238,122 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
         );
     }
 
-    for condition in
-        ["card LIKE '4111%'", "right(card, 4) = '1111'", "trim(card) IN ('PAN', '2')", "card >= 'PAN'"]
-    {
+    for condition in [
+        "card LIKE '4111%'",
+        "right(card, 4) = '1111'",
+        "trim(card) IN ('PAN', '2')",
+        "card >= 'PAN'",
+        "card NOT LIKE (SELECT word FROM plain)",
+        "coalesce(card, 'none') = (SELECT word FROM plain)",
+        "CASE WHEN n = 1 THEN card ELSE 'none' END = 'PAN'",
+        "'PAN' IN (SELECT card FROM accounts UNION SELECT 'total')",
+        "'PAN' IN (SELECT lower(card) FROM accounts GROUP BY lower(card))",
+        "'PAN' IN (SELECT max(lower(card)) OVER () FROM accounts)",
+        "'PAN' IN (SELECT unnest(array_agg(card)) FROM accounts)",
+        "'PAN' IN (VALUES (card), ('none'))",
+        "to_jsonb(accounts) ->> 'card' = 'PAN'",
+        "array_position(ARRAY[card], 'PAN') = 1",
+        "EXISTS (SELECT lower(card) FROM accounts INTERSECT SELECT word FROM plain)",
+        "EXISTS (SELECT 1 FROM plain JOIN (SELECT lower(card) AS word FROM accounts) a USING (word))",
+    ] {
         clients.sql(&format!("SELECT count(*) FROM accounts WHERE {condition}"), "E …TOKEN…");
     }
+}
+
+#[test]
+fn keys_of_other_policies_are_not_confused_with_tokens() {
+    let server = start();
+    let postgres = PostgresClient::connect(server.postgres);
+    let mut clients = Clients { server, postgres };
+    let count = |condition| format!("SELECT count(*) FROM tollgate.decisions WHERE {condition}");
+    clients.post("/pay", &json!({ "card": PAN, "id": "a", "cents": 1 }), 200);
+    clients.sql(&count("entity_key = 'PAN'"), "T; D 1; …");
+
+    let schema = "CREATE TABLE orders (buyer VARCHAR(20) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE orders ON COLUMN buyer; CREATE INDEX of_buyer ON orders (buyer, at);";
+    let policy =
+        "policy = 'order'\nentities.person = 'buyer'\nhttp.path = '/order'\notherwise.action = 'PASS'
+        event = { table = 'orders', time = 'at' }\nlists = { banned = 'buyer', watched = 'buyer' }
+        rule = [{ name = 'banned', when = 'buyer in lists.banned', action = 'REJECT', reason = '{buyer}' }]";
+    deploy_ok(&clients.server, "web", &[("schema.sql", schema), ("order.toml", policy)], None);
+
+    // An ID that looks like a card number is neither redacted nor tokenized.
+    let id = "5555555555554444";
+    for list in ["banned", "watched"] {
+        clients.post(&format!("/api/v1/lists/{list}"), &json!({ "put": [{ "entry": id }] }), 200);
+    }
+    assert_eq!(clients.server.post_ok("/order", &json!({ "buyer": id }))["reasons"], json!([id]));
+
+    clients.sql(&count("entity_key = 'PAN'"), "E …CAST(number AS TOKEN)…");
+    clients.sql(&count("entity_key = CAST('PAN' AS TOKEN)"), "T; D 1; …");
+    clients.sql(&count("entity_key::text = '5555555555554444'"), "T; D 1; …");
+
+    for (list, reason) in [("banned", "operates on the token"), ("watched", "has plaintext entries")] {
+        let files = [("schema.sql", SCHEMA), ("pay.toml", &POLICY.replace("stolen", list))];
+        let reply = deploy(&clients.server, "shop", &files, None);
+        assert!(reply.status >= 400 && reply.body.contains(reason), "{}", reply.body);
+    }
+}
+
+#[test]
+fn token_of_another_database_is_rejected_on_every_port() {
+    let server = start();
+    let tokens = server.post_ok("/api/v1/tokens", &json!({ "numbers": [PAN] }));
+    let own = tokens["tokens"][0].as_str().expect("a token");
+    let token = format!("{}{}", &own[..28], KeyId(!KeyId::of(own).expect("a token").0));
+
+    let mut postgres = PostgresClient::connect(server.postgres);
+    postgres.query("CREATE TOPIC new_cards EXECUTE PROCEDURE accounts.insert");
+    produce(&server, "new_cards", &[format!("{token},1")]);
+    let letter = &read(&server, "new_cards.errors", 1)[0];
+    let headers = letter.headers().expect("headers").iter().filter_map(|header| header.value);
+
+    let get =
+        |path: &str| http::get(server.http, &format!("/api/v1/{path}{token}")).expect("a response").body;
+    let post = |path: &str, body: Json| server.post(path, &body).body;
+    let policy =
+        POLICY.replace("stolen = 'card'", &format!("other = {{ of = 'card', first = ['{token}'] }}"));
+    let responses = [
+        headers.map(String::from_utf8_lossy).collect(),
+        format!(
+            "{:?}",
+            server.connect().call("ACCOUNTS.insert", &[token.as_str().into(), Value::Integer(1)])
+        ),
+        postgres.copy("accounts FROM STDIN", &format!("{token}\t3\n")),
+        postgres.query(&format!("INSERT INTO accounts VALUES ('{token}', 1)")),
+        postgres.query(&format!("SELECT n FROM accounts WHERE card = '{token}'")),
+        postgres.query(&format!("CREATE VIEW v AS SELECT n FROM accounts WHERE card = '{token}'")),
+        post("/pay", json!({ "card": token, "id": "a", "cents": 1 })),
+        post("/api/v1/lists/stolen", json!({ "put": [{ "entry": token }] })),
+        post("/api/v1/lists/stolen", json!({ "remove": [token] })),
+        post("/api/v1/packs/shop/erase", json!({ "entity": "holder", "key": token })),
+        deploy(&server, "shop", &[("schema.sql", SCHEMA), ("pay.toml", &policy)], None).body,
+        get("decisions/about/"),
+        get("decisions?entity="),
+        get("entities?type=holder&key="),
+    ];
+    assert!(
+        responses.iter().all(|text: &String| text.contains("token of another database")),
+        "{responses:#?}"
+    );
+}
+
+#[test]
+fn single_partition_loader_distributes_rows_by_their_tokens() {
+    let server = start();
+    let loaded = server.connect().call_with("@LoadSinglepartitionTable", |parameters| {
+        parameters.put_bytes(b"0");
+        for card in 0..20 {
+            let mut rows = Vec::new();
+            TableHeader::new([("CARD", TEXT), ("N", Type::Integer)]).one_row(&mut rows, |row| {
+                row.put_str(&card.to_string()).put_i32(card);
+            });
+            parameters.put_str("accounts").put_i8(0).put_table(&rows);
+        }
+    });
+
+    assert!(loaded.expect("a response").is_success());
+    assert_eq!(server.volt_sql("SELECT n FROM accounts WHERE card = '17'"), Some(Value::Integer(17)));
 }
 
 #[test]
@@ -248,6 +366,11 @@ fn definitions_that_could_expose_a_number_are_rejected() {
     for (body, reason) in [
         (format!("BEGIN {} END", pay("trim(p)")), "must be a token"),
         (format!("DECLARE v text := p; BEGIN {} END", pay("v")), "must be a token"),
+        (format!("DECLARE v text := p; BEGIN {} END", pay("p")), "cast the value"),
+        ("DECLARE v text; BEGIN SELECT card INTO v FROM accounts; END".into(), "cast the value"),
+        ("DECLARE v text[] := ARRAY(SELECT card FROM accounts); BEGIN END".into(), "cast the value"),
+        ("BEGIN DELETE FROM accounts RETURNING lower(card) INTO p; END".into(), "cast the value"),
+        ("BEGIN INSERT INTO plain SELECT n, card FROM accounts; END".into(), "cast the value"),
         (format!("BEGIN p := p || '1'; {} END", pay("p")), "must be a token"),
         (
             format!("BEGIN INSERT INTO plain VALUES (1, left(p, 6)); {} END", pay("p")),
@@ -262,6 +385,13 @@ fn definitions_that_could_expose_a_number_are_rejected() {
     let body = format!("DECLARE v token := p; r accounts%ROWTYPE; BEGIN r.card := v; {} END", pay("r.card"));
     clients.sql(&procedure("safe(p text)", &body), "C CREATE…");
     clients.sql("CALL safe('PAN')", "C CALL…");
+
+    let body = "BEGIN SELECT 'card ' || card::text INTO v FROM pays WHERE card = p; END";
+    clients.sql(&procedure("describe(p text, OUT v text)", body), "C CREATE…");
+    clients.sql("CALL describe('PAN', NULL)", "T; D card tok_…");
+
+    let body = "BEGIN SELECT paid_with INTO v FROM shop.pay(card => p, id => 'b', cents => 1); END";
+    clients.sql(&procedure("leak(p text, OUT v text)", body), "E …cast the value…");
 
     clients.sql("CREATE PROCEDURE leak AS INSERT INTO accounts VALUES (trim(?), 1)", "E …must be a token…");
     clients.sql("CREATE VIEW leak AS SELECT n FROM accounts WHERE card = 'PAN'", "E …must be a token…");

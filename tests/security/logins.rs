@@ -268,3 +268,30 @@ fn longer_name_does_not_clear_a_lockout() {
     assert_eq!(status(&format!("{name}x"), PASSWORD), 401);
     assert_eq!(status(&name, PASSWORD), 429);
 }
+
+#[test]
+fn salts_of_unknown_users_are_as_stable_as_those_of_real_users() {
+    let mut server = Server::with(&secured());
+    add_user(&server, "stored", &["monitor"]);
+
+    let salts = |server: &Server| {
+        ["stored", "admin", "unknown"].map(|name| {
+            let mut client = KafkaClient::connect(server);
+            let mechanism = "SCRAM-SHA-256".to_string();
+            client.request(1, &Request::SaslHandshake(SaslHandshakeRequest { mechanism }));
+
+            let request = SaslAuthenticateRequest { auth_bytes: Secret(format!("n,,n={name},r=abc").into()) };
+            let Response::SaslAuthenticate(response) = client.request(2, &Request::SaslAuthenticate(request))
+            else {
+                panic!()
+            };
+            String::from_utf8_lossy(&response.auth_bytes).split_once(",s=").unwrap().1.to_string()
+        })
+    };
+
+    // Like another member of a cluster, the new process has only the configuration and the data.
+    let before = salts(&server);
+    server.kill();
+    server.restart();
+    assert_eq!(salts(&server), before);
+}

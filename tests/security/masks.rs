@@ -334,7 +334,10 @@ fn history_masks_per_policy_and_ignores_unused_tables() {
         .replace("policy = \"orders", "policy = \"other")
         .replace("Order", "Other")
         .replace("v1/orders", "v1/other");
-    let deploy = |files| administer(&server, "POST", "/api/v1/packs/shop", &json!({ "files": files }));
+    let deploy = |files| {
+        let body = json!({ "files": files, "allow_breaking_changes": true });
+        administer(&server, "POST", "/api/v1/packs/shop", &body)
+    };
     let history = |policy: &str| {
         let path = format!("/api/v1/decisions/about/7?policy={policy}");
         server.request(&user("clerk"), "GET", &path, "").unwrap().body
@@ -381,7 +384,9 @@ fn tokenizing_through_list_requires_personal_permission() {
         })
     };
     assert_eq!(change("clerk", "4111111111111111"), [403; 2]);
-    assert_eq!(change("clerk", "tok_0123456789abcdef0123456789abcdef"), [200; 2]);
+    let body = json!({ "numbers": ["1"] }).to_string();
+    let tokens = server.request(&user("admin"), "POST", "/api/v1/tokens", &body).unwrap().json();
+    assert_eq!(change("clerk", tokens["tokens"][0].as_str().unwrap()), [200; 2]);
     assert_eq!(change("admin", "4111111111111111"), [200; 2]);
 
     // A query could otherwise try every number.

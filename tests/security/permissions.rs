@@ -92,6 +92,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "GET /api/v1/lists", "review"),
     ("http", "POST /api/v1/lists/blocked", "review"),
     ("http", "POST /api/v1/tokens", "personal rules"),
+    ("http", "GET /api/v1/tokens/data-key", ""),
     ("http", "GET /api/v1/streams/FRAUD", "streamread reader"),
     ("http", "GET /api/v1/streams/NEWS", "vip"),
     ("http", "GET /subjects", EVERYBODY),

@@ -4,7 +4,7 @@
 use crate::support::{
     Server, Settings,
     cluster::{self, Cluster},
-    files, programs, wait,
+    files, http, programs, wait,
 };
 use serde_json::{Value as Json, json};
 use std::{fs, path::Path};
@@ -44,6 +44,11 @@ fn settings(keys: &'static str) -> Settings {
 
 fn pay(server: &Server, card: &str, id: u32) -> Json {
     server.post_ok("/pay", &json!({ "card": card, "id": id }))
+}
+
+fn stolen_token(server: &Server) -> String {
+    let response = server.post_ok("/api/v1/tokens", &json!({ "numbers": [STOLEN] }));
+    response["tokens"][0].as_str().unwrap().to_string()
 }
 
 fn block_stolen_card(server: &Server) {
@@ -140,6 +145,44 @@ fn resetting_tokens_needs_no_old_key_and_changes_the_tokens() {
 
     block_stolen_card(&server);
     assert_eq!(pay(&server, STOLEN, 2)["reasons"], json!(["seen 0"]));
+
+    // An old token finds its rows, but cannot evade the list.
+    let old = stolen_token(&source);
+    let rejected = server.post("/pay", &json!({ "card": old, "id": 3 }));
+    assert!(rejected.body.contains("before a token reset"), "{}", rejected.body);
+    assert_eq!(
+        server.volt_sql(&format!("SELECT COUNT(*) FROM pays WHERE card = '{old}'")),
+        Some(2i64.into())
+    );
+}
+
+#[test]
+fn new_database_can_share_the_data_key() {
+    let source = Server::with(&settings(FIRST_KEY));
+    let exported = http::get(source.http, "/api/v1/tokens/data-key").unwrap().json();
+    let shared = format!("{FIRST_KEY}\ntoken_data_key = {}", exported["token_data_key"]);
+
+    let mut server = Server::prepare(&settings(FIRST_KEY));
+    server.change_config(FIRST_KEY, &shared);
+    assert!(refusal(&mut server, FIRST_KEY, SECOND_KEY).contains("encrypted with another token key"));
+    server.restart();
+    let token = stolen_token(&source);
+    assert_eq!(stolen_token(&server), token);
+
+    // The first digit of the key ID tells databases apart.
+    let digit = if &token[28..29] == "0" { "1" } else { "0" };
+    let list =
+        format!("lists.stolen = {{ of = 'card', first = ['{}{digit}{}'] }}", &token[..28], &token[29..]);
+    let pack = server.data_directory().with_file_name("p");
+    write_pack(&pack);
+    fs::write(pack.join("pay.toml"), POLICY.replace("lists.stolen = 'card'", &list)).unwrap();
+    server.stop();
+    assert!(refusal(&mut server, "packs = []", "packs = ['p']").contains("token of another database"));
+
+    let mut existing = Server::with(&settings(FIRST_KEY));
+    assert_ne!(stolen_token(&existing), token);
+    existing.stop();
+    assert!(refusal(&mut existing, FIRST_KEY, &shared).contains("already has another data key"));
 }
 
 fn write_pack(directory: &Path) {

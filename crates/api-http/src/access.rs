@@ -18,7 +18,6 @@ use tollgate_node::{
         Caller, LoginError, Origin, PasswordProof, Security,
         api_key::KEY_PREFIX,
         oidc::{OidcUser, SignOnError},
-        subject,
     },
 };
 use tollgate_protocol::volt::login::PasswordHash;
@@ -78,7 +77,7 @@ impl fmt::Display for Action<'_> {
             if is_secret || (subject_segments.contains(&index) && self.is_personal(segment)) {
                 mask::text(segment)
             } else {
-                format!("{:.100}", subject::redact(format!("{segment:.300}")))
+                format!("{:.100}", tollgate_schema::redact::text(&format!("{segment:.300}")))
             }
         };
 

@@ -169,6 +169,13 @@ async fn change_list(
     }
 
     let stored = lists::entry_normalizer(registry.policies(), &list, context.router.token_key());
+    if registry.policies().is_list_tokenized(&list)
+        && let Some(id) = context.router.token_key().and_then(|key| key.required_id())
+    {
+        let checked = remove.iter().try_for_each(|entry| id.check_lookup(&entry.0));
+        checked.map_err(|reason| ApiError::parameter("remove", reason))?;
+    }
+
     // Also remove the raw value, which may have been added before the list's match mode was set.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();

@@ -11,7 +11,7 @@ use crate::{
 use bytes::BytesMut;
 use std::{io, ops::Range, sync::Arc};
 use tollgate_config::limits;
-use tollgate_engine::call::{Batch, Call, PayloadKind};
+use tollgate_engine::call::{Batch, Call, PayloadKind, Target};
 use tollgate_node::{
     calls::{
         router::AdmissionError,
@@ -20,7 +20,7 @@ use tollgate_node::{
     runtime::mailbox::RunOn,
     security::Caller,
 };
-use tollgate_procedures::Procedure;
+use tollgate_procedures::{Procedure, loaders};
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_rules::Policy;
@@ -178,12 +178,14 @@ impl Dispatcher {
             },
         };
 
-        let id = *id;
-        if procedure.name.starts_with("@Load") {
-            self.caller.audit_bulk_load(call.params);
-        }
+        let mut id = *id;
+        let routed = if procedure.takes_rows {
+            self.route_load(&mut id, procedure, call)
+        } else {
+            parameters::adapt(router, procedure, policy.as_deref(), call)
+        };
 
-        let (target, adapted) = match parameters::adapt(router, procedure, policy.as_deref(), call) {
+        let (target, adapted) = match routed {
             Ok(routed) => routed,
             Err(rejection) => {
                 self.call_sink.metrics.call_stats.record_rejection(id);
@@ -215,6 +217,28 @@ impl Dispatcher {
             parameters,
             idempotency_key: None,
         });
+    }
+
+    /// Audits and routes a bulk load. Replaces `id` if it needs the other loader, which has the same
+    /// permission.
+    #[cold]
+    fn route_load(
+        &self,
+        id: &mut ProcedureId,
+        procedure: &Procedure,
+        call: &Invocation<'_>,
+    ) -> Result<(Target, Adapted), AdmissionError> {
+        let router = &self.context.router;
+        self.caller.audit_bulk_load(call.params);
+
+        if procedure.name == "@LoadSinglepartitionTable"
+            && let Some(set) = loaders::redistributed(router.registry().catalog(), call.params)
+        {
+            *id = router.admit("@LoadMultipartitionTable")?;
+            return Ok((Target::All, Adapted::Replaced(router.prepare_for(*id, set)?)));
+        }
+
+        parameters::adapt(router, procedure, None, call)
     }
 
     async fn submit(&self, batch: Batch, run_on: RunOn) {

@@ -72,7 +72,7 @@ impl Rotation {
         );
 
         let replacement = if self.resets_tokens {
-            self.new.generate()
+            self.new.reset(&stored)?
         } else {
             token_key::rewrap(&stored, self.old.as_ref(), &self.new)
                 .context("the configuration must name the current token key")?

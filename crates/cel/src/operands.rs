@@ -186,27 +186,6 @@ impl Program {
 
         found
     }
-
-    /// Returns each operand whose contents a function interprets, with the source text of the call.
-    pub fn arguments(&self) -> Vec<(Operand, String)> {
-        let code = self.code();
-        let mut found = Vec::new();
-        for (aggregate, parts) in parts_by_aggregate(code) {
-            for id in parts {
-                let Node::Call(function, arguments) = code.node(id) else { continue };
-                if matches!(function, Function::Hash | Function::Bucket | Function::JoinKey) {
-                    continue;
-                }
-
-                let operands = arguments
-                    .iter()
-                    .filter_map(|argument| Operand::from_node(code.node(*argument), aggregate));
-                found.extend(operands.map(|operand| (operand, self.source_text(code.info(id).origin))));
-            }
-        }
-
-        found
-    }
 }
 
 impl Operand {
@@ -223,7 +202,7 @@ impl Operand {
 }
 
 /// Returns each aggregate with its per-row nodes, followed by `None` with all nodes of the program.
-fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, Vec<NodeId>)> {
+pub(crate) fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, Vec<NodeId>)> {
     let per_row = code.aggregates.iter().map(|aggregate| {
         let mut roots = Vec::new();
         aggregate.visit_row_parts(|part| roots.push(part));

@@ -108,7 +108,7 @@ impl FileReplay<'_> {
     fn read<'p>(&self, pack: &'p OfflinePack, files: &mut Vec<EventFile>) -> Result<EventLog<'p>> {
         let policies = pack.registry.policies();
         let catalog = pack.registry.catalog();
-        let key = TokenKey::new(random_secret().as_bytes())?;
+        let key = TokenKey::for_files(random_secret().as_bytes())?;
         let mut log = EventLog::new();
         let mut buffer = Vec::new();
 

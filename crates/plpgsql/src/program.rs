@@ -180,6 +180,8 @@ pub(crate) struct Value {
     pub(crate) casts: Vec<Function>,
     pub(crate) sql_type: SqlType,
     pub(crate) is_token: bool,
+    /// See [`Column::carries_token`].
+    pub(crate) carries_token: bool,
 }
 
 impl Value {
@@ -190,6 +192,7 @@ impl Value {
             casts: Vec::new(),
             sql_type,
             is_token: false,
+            carries_token: false,
         }
     }
 }

@@ -49,7 +49,7 @@ use tollgate_schema::{
     expression::{RowCostError, check_row_cost},
     mask::PersonalReads,
     suggest::did_you_mean,
-    token::Tokenizer,
+    token::{self, Tokenizer},
 };
 use tollgate_storage::Store;
 
@@ -731,6 +731,7 @@ impl Registry {
         }
 
         self.policies = catalog.policies();
+        self.share_key_id();
         self.models = catalog.models().clone();
 
         let mut system_procedures = tollgate_rules::policy_procedures(&self.policies);
@@ -773,6 +774,21 @@ impl Registry {
             Some(usage) if !has_key => Err(TokenError::MissingKey(usage)),
             _ => Ok(()),
         }
+    }
+
+    /// Checks the tokens that are written in the server's schema and pack files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of them belongs to another database.
+    pub fn check_declared_tokens(&self, key: &TokenKey) -> Result<(), TokenError> {
+        for source in self.schemas.iter().filter_map(|schema| schema.source.as_ref()) {
+            for statement in source.row_statements() {
+                key.check_literals(token::find_all(statement.text))?;
+            }
+        }
+
+        key.check_literals(token::find_all(&ddl::render(&self.declared)))
     }
 
     /// Returns the definitions that determine which values are masked as personal.

@@ -256,11 +256,13 @@ pub struct Column {
     pub declared: Option<DeclaredType>,
     /// Whether a `numeric` is an integer for any data, as a sum of integers is. It never affects evaluation.
     pub is_integral: bool,
+    /// Whether the value is or may contain a token, and has not been cast to another type.
+    pub carries_token: bool,
 }
 
 impl Column {
     pub fn new(name: impl Into<String>, sql_type: SqlType) -> Column {
-        Column { name: name.into(), sql_type, declared: None, is_integral: false }
+        Column { name: name.into(), sql_type, declared: None, is_integral: false, carries_token: false }
     }
 
     /// Returns the equivalent table column type, for protocols that support only those types.

@@ -2,11 +2,11 @@
 //! which a node obtains that key.
 
 use super::components::Core;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tollgate_cluster::consensus::Consensus;
 use tollgate_node::{calls::system::SystemCalls, security::token_key};
 use tollgate_procedures::builtin::data_key::{self, DataKeyInit};
-use tollgate_rules::formats::tokens::TokenError;
+use tollgate_rules::formats::tokens::{TokenError, TokenKey};
 use tollgate_storage::Store;
 
 /// Decrypts the data key in partition 0 after recovery, if there is one.
@@ -20,7 +20,7 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
     }
 
     if let Some(stored) = data_key::read(store) {
-        core.router.set_token_key(token_key::unwrap(&stored, core.token_key.as_ref())?);
+        install(core, token_key::unwrap(&stored, core.token_key.as_ref())?)?;
     }
     Ok(())
 }
@@ -43,12 +43,9 @@ pub(super) async fn activate(core: &Core) -> Result<()> {
     if let Some(key) = &core.token_key {
         // A node must be able to become leader even while it rejects writes.
         let calls = SystemCalls::essential(&core.router);
-        let stored = calls.run_with(Some(0), DataKeyInit { candidate: key.generate() }).await?;
+        let stored = calls.run_with(Some(0), DataKeyInit { candidate: key.initial() }).await?;
         match token_key::unwrap(&stored, Some(key)) {
-            Ok(data_key) => {
-                core.router.set_token_key(data_key);
-                return Ok(());
-            }
+            Ok(data_key) => return install(core, data_key),
             Err(error) => problem = Some(anyhow::Error::new(error)),
         }
     }
@@ -66,4 +63,10 @@ pub(super) async fn activate(core: &Core) -> Result<()> {
     cluster.warn("token key", Some(&format!("this node cannot be the leader: {problem}")));
     core.replication.change(Consensus::set_lacks_key);
     std::future::pending().await
+}
+
+fn install(core: &Core, key: TokenKey) -> Result<()> {
+    core.router.registry().check_declared_tokens(&key).context("a schema or pack file is invalid")?;
+    core.router.set_token_key(key);
+    Ok(())
 }

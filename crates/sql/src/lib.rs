@@ -29,6 +29,7 @@ mod write;
 
 pub use execute::{Clock, Environment, Partitions, SnapshotSource};
 pub use planner::procedure_call::{CallParameter, CallPlan, ProcedureCall};
+pub use planner::token_flow::LOSES_TOKEN;
 pub use planner::tokens::{NOT_A_TOKEN, TokenRole};
 pub use planner::{Conventions, Parameter, PlanContext, Plans, Statement, describe_view, plan};
 pub use query::{PartitionScope, Query, Row};

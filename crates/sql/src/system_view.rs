@@ -39,9 +39,20 @@ pub type ViewRow<'a> = &'a dyn Fn(&str) -> Datum;
 /// so that the query is charged for reading it and can be canceled.
 pub type ViewSink<'a> = &'a mut dyn FnMut(Option<ViewRow<'_>>) -> Result<bool, SqlError>;
 
+/// The rows in which a column holds a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenRows {
+    None,
+    Some,
+    All,
+}
+
 /// A system view, as one caller sees it.
 pub trait SystemView: Debug + Send + Sync {
     fn definition(&self) -> &'static ViewDefinition;
+
+    /// Returns the rows in which a column holds a token.
+    fn tokens_in(&self, column: &str) -> TokenRows;
 
     /// Returns whether the rows can contain unmasked personal data.
     fn reveals_personal(&self) -> bool;

@@ -20,6 +20,11 @@ system_call! {
     }
 }
 
+system_call! {
+    /// Returns the stored key, if there is one.
+    DataKeyRead("@DataKey") -> Option<WrappedKey> {}
+}
+
 message! {
     /// A data key that is encrypted with a token key.
     struct WrappedKey {
@@ -29,7 +34,8 @@ message! {
 }
 
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::system(init)]
+    let get = |tx: &mut Tx<'_>, DataKeyRead {}| Ok(read(tx.store()));
+    vec![Procedure::system(init), Procedure::system(get).read_only()]
 }
 
 fn init(tx: &mut Tx<'_>, DataKeyInit { candidate }: DataKeyInit) -> Result<WrappedKey, Abort> {

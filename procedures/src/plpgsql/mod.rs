@@ -120,7 +120,10 @@ fn routine(id: usize, callee: &dyn Callee) -> Routine {
         token_role: callee.token_role(position),
     });
 
-    let columns = callee.columns().iter().map(|(name, column_type)| Column::new(name, (*column_type).into()));
+    let columns = callee.columns().iter().enumerate().map(|(position, (name, column_type))| Column {
+        declared: callee.returns_token(position).then_some(tollgate_schema::token::TOKEN),
+        ..Column::new(name, (*column_type).into())
+    });
     Routine { id, parameters: parameters.collect(), columns: columns.collect() }
 }
 

@@ -121,7 +121,9 @@ impl<'a> Response<'a> {
 
         out.push(self.app_status as u8);
         if let Some(text) = self.app_status_text {
-            value::put_bytes(out, &crate::redact::bytes(text.as_bytes()));
+            // After a success, the text is a result, such as an order ID.
+            let text = if self.status == Status::Success { text.into() } else { crate::redact::text(text) };
+            value::put_bytes(out, text.as_bytes());
         }
 
         out.extend_from_slice(&self.round_trip_ms.to_be_bytes());
@@ -301,6 +303,16 @@ mod tests {
         write_success(&mut fast, i64::MIN + 1, tables);
         assert_eq!(fast[4..], encode_body(&Response::success(i64::MIN + 1, tables)));
         assert_eq!(Response::read(&fast[4..]).unwrap().tables, tables);
+    }
+
+    #[test]
+    fn app_status_text_is_redacted_only_after_a_failure() {
+        let id = "4111111111111111";
+        for (status, expected) in [(Status::Success, id), (Status::UserAbort, "************1111")] {
+            let response =
+                Response { status, app_status_text: Some(id), ..Response::success(1, Tables::default()) };
+            assert_eq!(Response::read(&encode_body(&response)).unwrap().app_status_text, Some(expected));
+        }
     }
 
     #[test]

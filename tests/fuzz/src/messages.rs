@@ -32,7 +32,7 @@ fn policy(text: &str) -> Policy {
 
 fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
     let endpoint = policy.trigger.http.as_ref().expect("the policy has an HTTP endpoint");
-    let key = TokenKey::new(&[1; 32])?;
+    let key = TokenKey::for_test_cases();
     let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
     let mut rows = Vec::new();
 

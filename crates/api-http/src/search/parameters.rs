@@ -141,6 +141,10 @@ impl FilterParams {
                         "searching {policy_name} by {name} requires the PERSONAL permission"
                     ));
                 } else if let Err(remedy) = entity.check_token(&key) {
+                    if tollgate_schema::token::is_token(&key) {
+                        return Err(ApiError::parameter("entity", remedy));
+                    }
+
                     let is_meant =
                         self.entity_type.is_some() || key.bytes().filter(u8::is_ascii_digit).count() >= 8;
                     if is_meant {

@@ -18,7 +18,7 @@ use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_sql::{
     ErrorKind, SqlError,
     SqlType::{Array, BigInt, Boolean, Decimal, Integer, Text, Timestamp},
-    system_view::{SystemView, ViewDefinition, ViewFilter, ViewSink},
+    system_view::{SystemView, TokenRows, ViewDefinition, ViewFilter, ViewSink},
 };
 use tollgate_storage::ReadSnapshot;
 
@@ -257,6 +257,19 @@ impl fmt::Debug for View {
 impl SystemView for View {
     fn definition(&self) -> &'static ViewDefinition {
         self.definition
+    }
+
+    fn tokens_in(&self, column: &str) -> TokenRows {
+        if column != "entity_key" {
+            return TokenRows::None;
+        }
+
+        let policies = self.viewer.readers().iter().map(|reader| &reader.policy);
+        match policies.filter(|policy| policy.event.tokens.contains(&policy.home())).count() {
+            0 => TokenRows::None,
+            count if count == self.viewer.readers().len() => TokenRows::All,
+            _ => TokenRows::Some,
+        }
     }
 
     fn reveals_personal(&self) -> bool {

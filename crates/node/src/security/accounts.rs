@@ -139,6 +139,8 @@ pub struct Accounts {
     /// For each user, the addresses of successful password logins with the time each was first seen, oldest
     /// first.
     pub(super) login_addresses: BTreeMap<String, Vec<(IpAddr, i64)>>,
+    /// The secret from which all nodes derive the salts of unknown and configured users.
+    pub(super) salt_secret: Option<String>,
     /// Roles declared with `CREATE ROLE`. A built-in or stored role with the same name takes precedence.
     pub(crate) declared_roles: Vec<RoleDef>,
     /// A process-local counter that identifies this version of the accounts.

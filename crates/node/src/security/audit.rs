@@ -114,7 +114,8 @@ impl Audit {
             kind: kind.as_str().to_string(),
             user_name: user.to_string(),
             origin,
-            subject: subject::redact(subject),
+            // Splitting the subject later could divide a card number.
+            subject: tollgate_schema::redact::text(&subject).into_owned(),
         }
     }
 

@@ -7,7 +7,6 @@ use super::{
     api_key,
     audit::{Kind, Origin},
     backlog::Duplicates,
-    subject,
 };
 use crate::{calls::schema_change::SchemaRejection, ports::client::ClientIdentity};
 use parking_lot::Mutex;
@@ -442,9 +441,8 @@ impl Caller {
         }
 
         match masked["key"].as_str().or(masked["id"].as_str()) {
-            Some(name) => {
-                self.audit_personal_read(format_args!("{source} {:.100}", subject::redact(name.to_string())))
-            }
+            Some(name) => self
+                .audit_personal_read(format_args!("{source} {:.100}", tollgate_schema::redact::text(name))),
             None => self.audit_personal_read(source),
         }
 

@@ -81,6 +81,15 @@ impl Users for SaslAuthenticator<'_> {
         self.security.scram_keys(hash, name)
     }
 
+    fn is_current(&self, hash: Hash, name: &str, keys: &ScramKeys) -> bool {
+        // Storing the salt secret changes the keys of a configured user, but not their password.
+        let security = self.security;
+        let has_first_salt = keys.salt == ScramKeys::decoy(hash, &security.salt_seed(None, name)).salt;
+        let accounts = security.accounts();
+        let is_configured = accounts.users.get(name).is_some_and(|user| user.is_configured);
+        self.scram_keys(hash, name) == *keys || has_first_salt && is_configured
+    }
+
     fn admits_password(&self, name: &str, password: &str) -> bool {
         self.admits(name, PasswordProof::Password(PasswordHash::new(password)))
     }
@@ -135,9 +144,9 @@ impl Security {
 
     /// Returns the SCRAM keys for `name`, or decoy keys if there is no such user with a password.
     pub(crate) fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys {
-        // The decoy is computed for real users too, so that both cases do similar work.
-        let decoy = ScramKeys::decoy(hash, &self.salt_seed(name));
         let accounts = self.accounts();
+        // The decoy is computed for real users too, so that both cases do similar work.
+        let decoy = ScramKeys::decoy(hash, &self.salt_seed(accounts.salt_secret.as_deref(), name));
         let verifier = accounts.users.get(name).and_then(|user| user.verifier.as_ref());
         let verifier = verifier.or_else(|| Some(&accounts.api_key(name)?.verifier));
         verifier.map_or(decoy, |verifier| verifier.scram(hash).clone())

@@ -60,7 +60,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
     sync::{
-        Arc, LazyLock,
+        Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
@@ -92,15 +92,13 @@ const EXPIRY_CHECK_EVERY_US: u64 = 1_000_000;
 const CHANGE_TRIES: usize = 5;
 /// The name of the account entry that stores the replicated configuration.
 const CONFIG_ENTRY: &str = "cluster/configuration";
+/// The name of the account entry that stores the secret for the salts of unknown and configured users. It is
+/// written with the first change, so that those salts are as stable as the salts of stored users.
+const SALT_ENTRY: &str = "cluster/salt-secret";
 
 /// The remedy for a reference to an unknown role or user.
 const CREATE_FIRST: &str =
     "correct the name, or create it with CREATE ROLE, `tollgate role set` or `tollgate user add`";
-
-/// A random verifier for a configured user whose password is missing from this node's file. Without a
-/// verifier, single sign-on could log in as that user.
-static UNKNOWN_PASSWORD: LazyLock<Verifier> =
-    LazyLock::new(|| Verifier::new(&random_secret(), &clock::secret()));
 
 /// The reason an account change failed.
 #[derive(Debug, thiserror::Error)]
@@ -133,8 +131,8 @@ pub struct Security {
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
-    /// Verifiers for the passwords in this node's configuration, by user name.
-    file_verifiers: BTreeMap<String, Verifier>,
+    /// The passwords in this node's configuration, by user name.
+    file_passwords: BTreeMap<String, Password>,
     accounts: RwLock<Arc<Accounts>>,
     /// A copy of the accounts' generation, so that each call can check for changes without locking.
     generation: AtomicI64,
@@ -204,7 +202,7 @@ impl Security {
             router,
             executors,
             replication,
-            file_verifiers: BTreeMap::new(),
+            file_passwords: BTreeMap::new(),
             accounts: RwLock::default(),
             generation: AtomicI64::new(0),
             changed: tokio::sync::Notify::new(),
@@ -219,23 +217,21 @@ impl Security {
         };
 
         for user in &security.config.users {
-            let verifier =
-                security.verifier_in_file(user).with_context(|| format!("users: {:?}", user.name))?;
-            if let Some(verifier) = verifier {
-                security.file_verifiers.insert(user.name.clone(), verifier);
-            }
+            let password =
+                Security::password_in_file(user).with_context(|| format!("users: {:?}", user.name))?;
+            security.file_passwords.extend(password.map(|password| (user.name.clone(), password)));
         }
 
         Ok(security)
     }
 
-    fn verifier_in_file(&self, config: &UserConfig) -> Result<Option<Verifier>> {
+    fn password_in_file(config: &UserConfig) -> Result<Option<Password>> {
         accounts::check_name(&config.name)?;
         let password = Password::read(&config.password_file)?.or_else(|| config.password.clone());
         let Some(password) = password else { return Ok(None) };
 
         accounts::check_password(password.reveal())?;
-        Ok(Some(Verifier::new(password.reveal(), &self.salt_seed(&config.name))))
+        Ok(Some(password))
     }
 
     /// Applies the replicated configuration found in `entries`, and returns the stored accounts merged with
@@ -244,15 +240,35 @@ impl Security {
         self.data_config
             .apply(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
 
+        let salt_entry = entries.iter().find(|entry| entry.name == SALT_ENTRY);
+        let salt_secret = salt_entry.map(|entry| entry.json.clone());
         let user = |(name, user): (&String, &UserRoles)| {
-            let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
+            let verifier = || self.configured_verifier(salt_secret.as_deref(), name);
             let roles = user.roles.clone();
             let verifier = user.has_password.then(verifier);
             let id = accounts::CONFIGURED_USER_ID;
             (name.clone(), Arc::new(User { id, roles, verifier, is_configured: true, ..User::default() }))
         };
 
-        Accounts::read(version, entries, &self.data_config.get().users.iter().map(user).collect())
+        let configured = self.data_config.get().users.iter().map(user).collect();
+        Accounts { salt_secret, ..Accounts::read(version, entries, &configured) }
+    }
+
+    /// Returns the verifier of a configured user. It is derived only if the current one cannot be reused.
+    fn configured_verifier(&self, salt_secret: Option<&str>, name: &str) -> Verifier {
+        let current = self.accounts();
+        if current.salt_secret.as_deref() == salt_secret
+            && let Some(user) = current.users.get(name).filter(|user| user.is_configured)
+            && let Some(verifier) = &user.verifier
+        {
+            return verifier.clone();
+        }
+
+        // The password can be missing from this node's file. Without a verifier, single sign-on could log in
+        // as that user.
+        let unknown = random_secret();
+        let password = self.file_passwords.get(name).map_or(unknown.as_str(), Password::reveal);
+        Verifier::new(password, &self.salt_seed(salt_secret, name))
     }
 
     /// Stores `json` as the replicated configuration. It is stored with the accounts because it defines
@@ -271,8 +287,8 @@ impl Security {
 
     /// Returns the salt seed for a name that is not a stored user. It must be secret, or a client could
     /// distinguish decoy salts from real ones.
-    fn salt_seed(&self, name: &str) -> Vec<u8> {
-        Hash::Sha256.hmac(self.secret.as_bytes(), &[b"seed of ", name.as_bytes()])
+    fn salt_seed(&self, salt_secret: Option<&str>, name: &str) -> Vec<u8> {
+        Hash::Sha256.hmac(salt_secret.unwrap_or(&self.secret).as_bytes(), &[b"seed of ", name.as_bytes()])
     }
 
     /// Loads the accounts from the recovered store of partition 0, and warns about unknown roles in the
@@ -465,7 +481,7 @@ impl Security {
         // The change that held the lock before may have revoked the caller's permission.
         caller.check_revoked()?;
 
-        let parts = subject::split(&subject::redact(subject));
+        let parts = subject::split(&tollgate_schema::redact::text(&subject));
         let mut events = parts.into_iter().map(|part| caller.event(Kind::Change, part));
         self.change_locked(guard, change, events.next()).await?;
         if events.len() > 0 {
@@ -539,7 +555,14 @@ impl Security {
                 self.check_unused(&before, &after)?;
             }
 
-            let (put, remove) = after.changes_since(&before);
+            let (mut put, remove) = after.changes_since(&before);
+            if before.salt_secret.is_none() {
+                put.push(AccountEntry {
+                    name: SALT_ENTRY.to_string(),
+                    json: format!("{:?}", random_secret()),
+                });
+            }
+
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
             // The call changes nothing if the stored accounts have another version.
             if SystemCalls::essential(&self.router).run_with(Some(0), call).await? {

@@ -1,77 +1,10 @@
-//! The subject column of the audit log: redaction of card numbers, splitting of long subjects, and
-//! descriptions of catalog changes.
+//! The subject column of the audit log: splitting of long subjects, and descriptions of catalog changes.
 
 use std::collections::BTreeMap;
 use tollgate_procedures::builtin::audit::TEXT_BYTES_MAX;
-use tollgate_schema::{catalog::Catalog, ddl, mask};
+use tollgate_schema::{catalog::Catalog, ddl};
 
-const CARD_DIGITS_MIN: usize = 13;
 const CONTINUED: &str = "(continued) ";
-
-/// Masks every sequence of 13 or more digits, however it is grouped or percent-encoded. Tokens, decision
-/// IDs, UUIDs and SHA-256 digests are left intact.
-pub fn redact(text: String) -> String {
-    if text.bytes().filter(u8::is_ascii_digit).count() < CARD_DIGITS_MIN {
-        return text;
-    }
-
-    // Hide the digits of identifiers from the search below. The output is copied from `text`, so they
-    // still appear in it.
-    let mut units = percent_decode(&text);
-    for word in units.split_mut(|unit| !unit.byte.is_ascii_alphanumeric() && unit.byte != b'-') {
-        let groups = || word.split(|unit| unit.byte == b'-').map(<[Unit]>::len);
-        let is_identifier = (groups().eq([32]) || groups().eq([64]) || groups().eq([8, 4, 4, 4, 12]))
-            && word.iter().all(|unit| unit.byte.is_ascii_hexdigit() || unit.byte == b'-')
-            && word.iter().any(|unit| unit.byte.is_ascii_alphabetic());
-        if is_identifier {
-            for unit in word.iter_mut() {
-                unit.byte = b'x';
-            }
-        }
-    }
-
-    let mut redacted = String::new();
-    let mut copied = 0;
-    // Only a letter or a comma ends a number. Any other character may be a group separator.
-    for run in units.split(|unit| unit.byte.is_ascii_alphabetic() || unit.byte == b',') {
-        let digits: Vec<_> = run.iter().filter(|unit| unit.byte.is_ascii_digit()).collect();
-        if digits.len() >= CARD_DIGITS_MIN {
-            redacted += &text[copied..digits[0].start];
-            redacted += &mask::text(&digits.iter().map(|unit| char::from(unit.byte)).collect::<String>());
-            copied = digits[digits.len() - 1].end;
-        }
-    }
-
-    redacted + &text[copied..]
-}
-
-/// A decoded byte and its range in the encoded text.
-struct Unit {
-    byte: u8,
-    start: usize,
-    end: usize,
-}
-
-fn percent_decode(text: &str) -> Vec<Unit> {
-    let mut units = Vec::new();
-    let mut start = 0;
-    while let Some(&first) = text.as_bytes().get(start) {
-        let mut byte = first;
-        let mut end = start + 1;
-        // Repeat to undo multiple encoding, such as `%2520` for a space.
-        while byte == b'%'
-            && let Some(Ok(decoded)) = text.get(end..end + 2).map(|hex| u8::from_str_radix(hex, 16))
-        {
-            byte = decoded;
-            end += 2;
-        }
-
-        units.push(Unit { byte, start, end });
-        start = end;
-    }
-
-    units
-}
 
 /// Splits a subject into parts that each fit in a row. Truncating instead would let a client hide a change
 /// behind padding.
@@ -161,19 +94,6 @@ pub fn catalog_changes(before: &Catalog, after: &Catalog) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn card_numbers_are_redacted_in_any_notation() {
-        for separator in ["", " ", "-", ".", "/", "+", "_", "%20", "%2F", "%2520", "%C2%A0", "\u{2013}"] {
-            let number = ["4012", "8888", "8888", "1881"].join(separator);
-            assert_eq!(redact(format!("GET /card-{number}/give")), "GET /card-****1881/give");
-        }
-
-        assert_eq!(redact("%34012888888881%38%38%31".to_string()), "****1881");
-        for text in ["tok_a1234567890123456789012345678901", "/1234567a-1234-1234-1234-123456789012", "7 %"] {
-            assert_eq!(redact(text.to_string()), text);
-        }
-    }
 
     #[test]
     fn splitting_loses_nothing() {

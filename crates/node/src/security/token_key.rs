@@ -6,6 +6,7 @@
 
 use super::random_secret;
 use anyhow::{Context, Result, bail, ensure};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Salt},
@@ -15,6 +16,7 @@ use std::{fs, path::Path, process::Command, time::Duration};
 use tollgate_config::Config;
 use tollgate_procedures::builtin::data_key::WrappedKey;
 use tollgate_rules::formats::tokens::TokenKey;
+use tollgate_schema::token::KeyId;
 use tollgate_sys::{child, clock};
 
 /// The minimum length of a token key. Card numbers are easy to enumerate, so tokens are only as strong as
@@ -26,6 +28,8 @@ const SECRET_BYTES_MIN: usize = 32;
 pub struct WrappingKey {
     cipher: LessSafeKey,
     fingerprint: String,
+    /// The data key from `token_data_key`.
+    shared: Option<WrappedKey>,
 }
 
 /// The reason that a database's data key cannot be decrypted.
@@ -43,6 +47,11 @@ pub enum UnwrapError {
     Mismatch { required: String, configured: String },
     #[error("the stored data key is corrupt; restore a backup")]
     Corrupt,
+    #[error(
+        "the database already has another data key than token_data_key; remove that setting, or start with \
+         an empty data directory"
+    )]
+    NotShared,
 }
 
 impl WrappingKey {
@@ -63,10 +72,33 @@ impl WrappingKey {
             let key = read_file(file, &config.data_dir).and_then(|secret| WrappingKey::new(&secret));
             key.with_context(|| format!("token_key_file: {}", file.display()))?
         } else {
+            ensure!(
+                config.token_data_key.is_empty(),
+                "token_data_key requires token_key_file or token_key_command"
+            );
             return Ok(None);
         };
 
-        Ok(Some(key))
+        let exported = config.token_data_key.trim();
+        let shared = (!exported.is_empty()).then(|| key.import(exported)).transpose()?;
+        Ok(Some(WrappingKey { shared, ..key }))
+    }
+
+    /// Parses the result of [`export`], and checks that this key decrypts it.
+    fn import(&self, exported: &str) -> Result<WrappedKey> {
+        const INVALID: &str = "token_data_key is invalid; copy it from GET /api/v1/tokens/data-key";
+
+        let (fingerprint, ciphertext) = exported.split_once(':').context(INVALID)?;
+        ensure!(
+            fingerprint == self.fingerprint,
+            "token_data_key is encrypted with another token key; configure the key of the database that it \
+             came from, or remove the setting if you have rotated the key"
+        );
+
+        let ciphertext = URL_SAFE_NO_PAD.decode(ciphertext).ok().context(INVALID)?.into();
+        let shared = WrappedKey { fingerprint: fingerprint.to_string(), ciphertext };
+        decrypt(&shared, Some(self)).ok().context(INVALID)?;
+        Ok(shared)
     }
 
     /// Creates a key, ignoring leading and trailing whitespace, which editors and commands often add.
@@ -86,7 +118,7 @@ impl WrappingKey {
         let signer = root.expand(&[b"fingerprint"], hmac::HMAC_SHA256).expect("the length is valid");
         let hash = hmac::sign(&hmac::Key::from(signer), b"");
         let hash = u64::from_be_bytes(*hash.as_ref().first_chunk().expect("the hash has 32 bytes"));
-        Ok(WrappingKey { cipher, fingerprint: format!("{hash:016x}") })
+        Ok(WrappingKey { cipher, fingerprint: format!("{hash:016x}"), shared: None })
     }
 
     /// Returns 16 hexadecimal digits that identify the key without revealing it.
@@ -94,27 +126,53 @@ impl WrappingKey {
         &self.fingerprint
     }
 
-    /// Generates a data key, and returns it encrypted.
-    pub fn generate(&self) -> WrappedKey {
-        self.wrap(random_secret().into_bytes())
+    /// Returns the encrypted data key for a database that has none: the shared one, or else a random one.
+    pub fn initial(&self) -> WrappedKey {
+        self.shared.clone().unwrap_or_else(|| {
+            let id = u32::from_be_bytes(*clock::secret().first_chunk().expect("a secret has 32 bytes"));
+            self.wrap(KeyId(id), random_secret().into_bytes())
+        })
     }
 
-    fn wrap(&self, mut data_key: Vec<u8>) -> WrappedKey {
+    /// Generates the data key that replaces `stored` in a token reset, and returns it encrypted.
+    pub fn reset(&self, stored: &WrappedKey) -> Result<WrappedKey, UnwrapError> {
+        let random = u16::from_be_bytes(*clock::secret().first_chunk().expect("a secret has 32 bytes"));
+        Ok(self.wrap(id_of(stored)?.successor(random), random_secret().into_bytes()))
+    }
+
+    fn wrap(&self, id: KeyId, mut data_key: Vec<u8>) -> WrappedKey {
+        let id = id.0.to_be_bytes();
         let nonce: [u8; NONCE_LEN] = *clock::secret().first_chunk().expect("a secret has 32 bytes");
         self.cipher
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data_key)
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(id), &mut data_key)
             .expect("the data key is short");
 
         WrappedKey {
             fingerprint: self.fingerprint.clone(),
-            ciphertext: [&nonce[..], &data_key].concat().into(),
+            ciphertext: [&id[..], &nonce, &data_key].concat().into(),
         }
     }
 }
 
 /// Decrypts a database's data key with the configured token key.
 pub fn unwrap(stored: &WrappedKey, key: Option<&WrappingKey>) -> Result<TokenKey, UnwrapError> {
-    TokenKey::new(&decrypt(stored, key)?).map_err(|_| UnwrapError::Corrupt)
+    let data_key = decrypt(stored, key)?;
+    if let Some(shared) = key.and_then(|key| key.shared.as_ref())
+        && decrypt(shared, key)? != data_key
+    {
+        return Err(UnwrapError::NotShared);
+    }
+
+    TokenKey::new(&data_key, id_of(stored)?).map_err(|_| UnwrapError::Corrupt)
+}
+
+/// Returns the value of `token_data_key` that gives another database this data key.
+pub fn export(stored: &WrappedKey) -> String {
+    format!("{}:{}", stored.fingerprint, URL_SAFE_NO_PAD.encode(&stored.ciphertext))
+}
+
+fn id_of(stored: &WrappedKey) -> Result<KeyId, UnwrapError> {
+    stored.ciphertext.first_chunk().map(|id| KeyId(u32::from_be_bytes(*id))).ok_or(UnwrapError::Corrupt)
 }
 
 /// Decrypts a database's data key with `old`, and encrypts it with `new`.
@@ -123,7 +181,7 @@ pub fn rewrap(
     old: Option<&WrappingKey>,
     new: &WrappingKey,
 ) -> Result<WrappedKey, UnwrapError> {
-    Ok(new.wrap(decrypt(stored, old)?))
+    Ok(new.wrap(id_of(stored)?, decrypt(stored, old)?))
 }
 
 fn decrypt(stored: &WrappedKey, key: Option<&WrappingKey>) -> Result<Vec<u8>, UnwrapError> {
@@ -133,9 +191,10 @@ fn decrypt(stored: &WrappedKey, key: Option<&WrappingKey>) -> Result<Vec<u8>, Un
         return Err(UnwrapError::Mismatch { required, configured: key.fingerprint.clone() });
     }
 
-    let (nonce, sealed) = stored.ciphertext.split_first_chunk().ok_or(UnwrapError::Corrupt)?;
+    let (id, rest) = stored.ciphertext.split_first_chunk::<4>().ok_or(UnwrapError::Corrupt)?;
+    let (nonce, sealed) = rest.split_first_chunk().ok_or(UnwrapError::Corrupt)?;
     let mut sealed = sealed.to_vec();
-    let data_key = key.cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut sealed);
+    let data_key = key.cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(id), &mut sealed);
     data_key.map(|data_key| data_key.to_vec()).map_err(|_| UnwrapError::Corrupt)
 }
 
@@ -196,13 +255,13 @@ mod tests {
         let new = WrappingKey::new(&[b'n'; 32]).unwrap();
         let token = |stored: &WrappedKey, key| unwrap(stored, Some(key)).map(|key| key.token("4111"));
 
-        let stored = old.generate();
+        let stored = old.initial();
         let mut rotated = rewrap(&stored, Some(&old), &new).unwrap();
         assert_eq!(token(&rotated, &new), token(&stored, &old));
         assert!(matches!(token(&rotated, &old), Err(UnwrapError::Mismatch { .. })));
 
         // The old key neither determines the tokens nor decrypts the data key.
-        assert_ne!(token(&old.generate(), &old), token(&stored, &old));
+        assert_ne!(token(&old.initial(), &old), token(&stored, &old));
         rotated.fingerprint = stored.fingerprint;
         assert_eq!(token(&rotated, &old), Err(UnwrapError::Corrupt));
     }

@@ -150,6 +150,6 @@ impl Compiler<'_> {
 
         let arguments = arguments.collect::<Result<_>>()?;
         self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });
-        routine.columns.iter().map(|column| self.allocate(&column.name, column.sql_type, None)).collect()
+        routine.columns.iter().map(|column| self.allocate_for(column)).collect()
     }
 }

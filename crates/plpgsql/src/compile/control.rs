@@ -170,6 +170,7 @@ impl Compiler<'_> {
         let value = self.value(cursor, &["WHEN"], SqlType::Text)?;
         let slot = self.allocate("", value.sql_type, None)?;
         self.set_token_type(slot, value.is_token);
+        self.check_token_assignment(first, slot, &value)?;
         let target = self.target(first, Binding::Scalar(slot), value.sql_type)?;
         self.emit(first, Action::Assign(target, value));
         cursor.expect("WHEN")?;
@@ -244,6 +245,7 @@ impl Compiler<'_> {
             let element =
                 array.sql_type.element().ok_or_else(|| error_at(first, "FOREACH needs an array"))?;
             self.require_plain(target, binding)?;
+            self.check_token_loss(target, binding, array.carries_token)?;
             Ok(Iteration::Elements(self.target(target, binding, element)?, array))
         } else if !cursor.accept("FOR") {
             Ok(Iteration::While(Value::new(Expression::literal(Datum::Boolean(true)), SqlType::Boolean)))

@@ -230,8 +230,9 @@ impl Compiler<'_> {
         let [column] = prepared.columns() else { return Err(SqlError::syntax("expected a single value")) };
         let sql_type = column.sql_type;
         let is_token = column.declared == Some(TOKEN);
+        let carries_token = column.carries_token;
         let source = prepared.as_expression().map_or(Source::Query(prepared), Source::Simple);
-        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token })
+        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token, carries_token })
     }
 
     /// Compiles an expression and converts it as an assignment does.

@@ -3,7 +3,7 @@
 use super::{Binding, Compiler, Result, SqlParameter, Token, tokens::error_at};
 use crate::program::{Slot, Source, Value};
 use tollgate_schema::token::is_token;
-use tollgate_sql::{Datum, NOT_A_TOKEN, TokenRole};
+use tollgate_sql::{Datum, LOSES_TOKEN, NOT_A_TOKEN, TokenRole};
 
 impl Compiler<'_> {
     /// Checks that a value can be assigned to the variable in `slot`.
@@ -13,7 +13,28 @@ impl Compiler<'_> {
         slot: Slot,
         value: &Value,
     ) -> Result<()> {
-        if self.scalars[slot].token_role.is_token() { self.require_token(first, value) } else { Ok(()) }
+        if self.scalars[slot].token_role.is_token() {
+            self.require_token(first, value)
+        } else {
+            self.check_token_loss(first, Binding::Scalar(slot), value.carries_token)
+        }
+    }
+
+    /// Rejects the assignment of a value that may contain a token to a variable of another type.
+    pub(super) fn check_token_loss(
+        &self,
+        first: Token<'_>,
+        binding: Binding,
+        carries_token: bool,
+    ) -> Result<()> {
+        match binding {
+            Binding::Scalar(slot) if carries_token && !self.scalars[slot].token_role.is_token() => {
+                let name = &self.scalars[slot].name;
+                let separator = if name.is_empty() { "" } else { ": " };
+                Err(error_at(first, format!("{name}{separator}{LOSES_TOKEN}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that a variable can receive a column or an array element that is not a token.
@@ -34,7 +55,8 @@ impl Compiler<'_> {
         value: &Value,
     ) -> Result<()> {
         if !parameter.token_role.is_token() {
-            return Ok(());
+            let loss = || error_at(first, format!("{}: {LOSES_TOKEN}", parameter.name));
+            return if value.carries_token { Err(loss()) } else { Ok(()) };
         }
 
         self.require_token(first, value)?;

@@ -131,7 +131,7 @@ impl Compiler<'_> {
     }
 
     /// Allocates a variable with the type of a column.
-    fn allocate_for(&mut self, column: &Column) -> Result<Slot> {
+    pub(super) fn allocate_for(&mut self, column: &Column) -> Result<Slot> {
         let slot = self.allocate(&column.name, column.sql_type, modifier(column))?;
         Ok(self.set_token_type(slot, is_token(column)))
     }
@@ -340,6 +340,7 @@ impl Compiler<'_> {
             cursor.expect("]")?;
             expect_assignment(cursor)?;
             let value = self.value_as(cursor, &[], element)?;
+            self.check_token_loss(first, binding, value.carries_token)?;
 
             let mut array = self.target(first, binding, self.scalars[slot].sql_type)?;
             array.modifier = array.modifier.map(|(modifier, _)| (modifier, element));
@@ -446,6 +447,7 @@ impl Compiler<'_> {
         }
 
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
+            self.check_token_loss(token, binding, column.carries_token)?;
             if !is_token(column) {
                 self.require_plain(token, binding)?;
             }

@@ -12,6 +12,15 @@ impl Registry {
     /// Registries derived from this one share the key.
     pub fn set_token_key(&self, key: &TokenKey) {
         self.token_key.get_or_init(|| key.clone());
+        self.share_key_id();
+    }
+
+    /// Makes the entities of the policies reject the tokens of other databases.
+    pub(super) fn share_key_id(&self) {
+        let Some(id) = self.token_key.get().and_then(TokenKey::required_id) else { return };
+        for entity in self.policies.iter().flat_map(|policy| &policy.sources.entities) {
+            entity.key_id.get_or_init(|| id);
+        }
     }
 
     /// Returns an error message for each procedure that cannot be planned, in catalog order.

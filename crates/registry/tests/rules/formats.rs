@@ -18,6 +18,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
+    token::{KeyId, TokenizeError},
     value::{Decimal, Value},
 };
 
@@ -357,13 +358,33 @@ fn invalid_format_and_token_settings_are_rejected() {
 }
 
 #[test]
-fn rule_that_inspects_a_token_warns() {
-    for when in ["pan == \"4111\"", "pan.startsWith(\"4\")", "card.messages.exists(m, m.pan == \"4111\")"] {
-        let (_, found) = check_pack(&Registry::new(), &bank_with("pan in lists.stolen_cards", when)).unwrap();
-        assert!(
-            found.iter().any(|diagnostic| diagnostic.message.contains("operates on the token")),
-            "{when}: {found:?}"
-        );
+fn rule_that_mistakes_a_token_for_its_number_is_rejected() {
+    let check = |when| check_pack(&Registry::new(), &bank_with("pan in lists.stolen_cards", when)).map(drop);
+    for when in [
+        r#"pan == "4111""#,
+        r#"pan in ["4111", "5555"]"#,
+        r#"pan.startsWith("4")"#,
+        r#"card.messages.exists(m, m.pan == "4111")"#,
+        r#"coalesce(pan, issuer) == "4111""#,
+        "pan == issuer",
+        "issuer in lists.stolen_cards",
+    ] {
+        let found = check(when).expect_err(when);
+        assert!(found[0].message.contains("operates on the token"), "{when}: {found:?}");
+    }
+
+    for when in [r#"pan != """#, "card.messages.exists(m, m.pan != pan)", "string(pan) == issuer"] {
+        check(when).expect(when);
+    }
+}
+
+#[test]
+fn files_contain_either_numbers_or_the_tokens_of_one_database() {
+    let token = |id| TokenKey::new(&[1; 32], KeyId(id)).unwrap().token(PAN).unwrap();
+    for [first, other] in [[token(1), token(2)], [token(1), PAN.into()], [PAN.into(), token(1)]] {
+        let key = TokenKey::for_files(&[2; 32]).unwrap();
+        let errors = [&first, &other, &first].map(|value| key.token(value).err());
+        assert_eq!(errors, [None, Some(TokenizeError::Mixed), None]);
     }
 }
 
@@ -411,9 +432,9 @@ fn bank_test_cases_pass_and_the_procedure_rejects_plaintext() {
 
 #[test]
 fn token_matches_the_openssl_reference() {
-    let key = TokenKey::new(b"0123456789abcdef0123456789abcdef\n").unwrap();
-    assert_eq!(key.token(PAN).unwrap(), "tok_7b7e6cb2715c7b1c37110f035123abd3");
-    assert!(TokenKey::new(b"0123456789abcdef0123456789abcde\n").is_err());
+    let key = TokenKey::new(b"0123456789abcdef0123456789abcdef\n", KeyId(0xcafe)).unwrap();
+    assert_eq!(key.token(PAN).unwrap(), "tok_7b7e6cb2715c7b1c37110f030000cafe");
+    assert!(TokenKey::new(b"0123456789abcdef0123456789abcde\n", KeyId(0)).is_err());
 }
 
 proptest! {

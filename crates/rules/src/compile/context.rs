@@ -300,6 +300,7 @@ impl<'a> PolicyCompiler<'a> {
                 ledgers: self.context.ledgers_of(&entity.name).cloned().collect(),
                 row_columns,
                 is_token: event.table.is_token(&column),
+                key_id: Default::default(),
                 name: entity.name,
                 value,
                 key_type,

@@ -20,6 +20,7 @@ use crate::{
     },
 };
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
+use tollgate_cel::TokenSources;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicSource},
     ddl,
@@ -84,6 +85,10 @@ fn schema_error(pack: &PackDef, message: String) -> PackError {
 pub fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), PackError> {
     check_topic_targets(before, after)?;
     check_policies(after)?;
+    if !before.token_columns().eq(after.token_columns()) {
+        check_token_uses(after)?;
+    }
+
     check_unchanged_packs(before, after)
 }
 
@@ -119,7 +124,44 @@ pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool
         }
     }
 
+    // A new pack can also tokenize a list or a column that another pack reads.
+    if after.packs().any(|(pack, _)| is_new(pack)) { check_token_uses(after) } else { Ok(()) }
+}
+
+/// Rejects a rule that mistakes a token for its number.
+fn check_token_uses(after: &CompiledCatalog) -> Result<(), PackError> {
+    if after.token_columns().next().is_none() {
+        return Ok(());
+    }
+
+    let all = after.policies();
+    for (pack, _) in after.packs() {
+        for policy in all.of_pack(&pack.name).flat_map(|policy| policy.with_follow_ups()) {
+            if let Some(expression) = token_misuse(policy, &all, after) {
+                let message = format!(
+                    "`{expression}` operates on the token, not on its number; compare a token only with a \
+                     TOKEN column or a list of one, or use string() to treat it as text"
+                );
+                return Err(Conflict { subject: &expression, message }.error(pack, policy));
+            }
+        }
+    }
+
     Ok(())
+}
+
+fn token_misuse(policy: &Policy, all: &Policies, catalog: &Catalog) -> Option<String> {
+    let entities = policy.sources.entities.iter();
+    let keys = entities.clone().filter(|entity| entity.is_token).map(|entity| entity.value);
+    let histories =
+        |entity: &EntityPath| entity.histories.iter().map(|path| catalog.table(path.table)).collect();
+
+    policy.logic.program.token_misuse(&TokenSources {
+        variables: &Vec::from_iter(keys.chain(policy.event.tokens.iter().copied())),
+        lists: policy.sources.lists.iter().map(|list| all.is_list_tokenized(&list.name)).collect(),
+        rows: entities.clone().map(|entity| entity.row.map(|table| catalog.table(table))).collect(),
+        histories: entities.map(histories).collect(),
+    })
 }
 
 /// Rejects a shadow that has a mistake, because it could never be deployed. Mistakes in the active rules are

@@ -16,7 +16,7 @@ use crate::{
         diagnostic::{Diagnostic, Diagnostics},
     },
     masking,
-    model::{ColumnSource, OutputField, Policy, SCORE_MAX, is_token},
+    model::{ColumnSource, OutputField, Policy, SCORE_MAX},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -99,7 +99,6 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
             for rules in policy.with_follow_ups() {
                 lint_windows(catalog, rules, &mut warn_once);
                 lint_operands(catalog, rules, policies, &mut warn_once);
-                lint_tokens(catalog, rules, &mut warn_once);
             }
         }
     }
@@ -502,35 +501,4 @@ fn lint_action(text: &str, actions: &BTreeSet<&str>, compared: &BTreeSet<&str>) 
     compared
         .is_empty()
         .then(|| format!("no policy produces action {text}; the current actions are {all}{more}"))
-}
-
-/// Finds expressions that treat a tokenized column as plaintext and therefore never match.
-fn lint_tokens(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
-    if !policy.has_tokens() {
-        return;
-    }
-
-    let comparisons = policy
-        .logic
-        .program
-        .text_comparisons()
-        .into_iter()
-        .filter(|comparison| !comparison.text.is_empty() && !is_token(comparison.text));
-
-    let uses = comparisons
-        .map(|comparison| (comparison.operand, comparison.source_text))
-        .chain(policy.logic.program.arguments());
-    for (operand, expression) in uses.take(COMPARISONS_MAX) {
-        let name = policy.column_of(catalog, operand).filter(|(table, _)| *table == policy.event.table);
-        let name = name.map(|(_, column)| &policy.event.column_names[column]);
-        if let Some(name) = name.filter(|name| policy.event.is_token(name)) {
-            warn(
-                &expression,
-                format!(
-                    "`{expression}` operates on the token, not the plaintext value of {name}; use a list \
-                     instead"
-                ),
-            );
-        }
-    }
 }

@@ -2,17 +2,20 @@
 //!
 //! See [`tollgate_schema::token`] for the type of the columns and parameters that hold tokens.
 
-use crate::model::{ColumnSource, Policy, TOKEN_BYTES, TOKEN_PREFIX, hex, is_token};
+use crate::model::{ColumnSource, Policy, TOKEN_BYTES, TOKEN_PREFIX, hex};
 use regex::{Captures, Regex};
 use ring::hmac;
-use std::sync::Arc;
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    token::Tokenizer,
+    token::{KeyId, TokenizeError, Tokenizer},
     types::Type,
 };
 
-pub use tollgate_schema::token::{INVALID_NUMBER, NO_KEY};
+pub use tollgate_schema::token::NO_KEY;
 
 /// Digit group separators, which are removed before hashing.
 pub(crate) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
@@ -25,7 +28,20 @@ const COMPOSITE_BYTES_MAX: usize = 1024;
 /// The database's data key, from which tokens are derived. It does not implement `Debug`, so it cannot be
 /// logged.
 #[derive(Clone)]
-pub struct TokenKey(hmac::Key);
+pub struct TokenKey {
+    secret: hmac::Key,
+    id: KeyId,
+    accepts: Accepts,
+}
+
+/// The tokens that a key accepts in place of numbers.
+#[derive(Clone)]
+enum Accepts {
+    Own,
+    /// Those with the key ID of the first value.
+    Consistent(Arc<OnceLock<KeyId>>),
+    All,
+}
 
 /// The reason that fields cannot be tokenized.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +52,8 @@ pub enum TokenError {
     ShortKey,
     #[error("{0}, but {NO_KEY}")]
     MissingKey(String),
+    #[error("{0} {1}")]
+    Literal(String, TokenizeError),
 }
 
 impl TokenKey {
@@ -44,26 +62,55 @@ impl TokenKey {
     /// # Errors
     ///
     /// Returns an error if the secret is shorter than 32 bytes.
-    pub fn new(secret: &[u8]) -> Result<TokenKey, TokenError> {
+    pub fn new(secret: &[u8], id: KeyId) -> Result<TokenKey, TokenError> {
         let secret = secret.trim_ascii();
         if secret.len() < KEY_BYTES_MIN {
             return Err(TokenError::ShortKey);
         }
-        Ok(TokenKey(hmac::Key::new(hmac::HMAC_SHA256, secret)))
+        Ok(TokenKey { secret: hmac::Key::new(hmac::HMAC_SHA256, secret), id, accepts: Accepts::Own })
     }
 
-    /// Returns the fixed key for pack test cases, which run without a server.
+    /// Creates a key for files that contain either numbers or the tokens of any one database.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the secret is shorter than 32 bytes.
+    pub fn for_files(secret: &[u8]) -> Result<TokenKey, TokenError> {
+        Ok(TokenKey { accepts: Accepts::Consistent(Arc::default()), ..TokenKey::new(secret, KeyId(0))? })
+    }
+
+    /// Returns the fixed key for pack test cases, which run without a server but can quote its tokens.
     pub fn for_test_cases() -> TokenKey {
-        TokenKey::new(&[0; KEY_BYTES_MIN]).expect("the key is long enough")
+        let key = TokenKey::new(&[0; KEY_BYTES_MIN], KeyId(0)).expect("the key is long enough");
+        TokenKey { accepts: Accepts::All, ..key }
     }
 
-    /// Returns the token for a number, ignoring separators. An existing token is returned unchanged. Returns
-    /// `None` if the input is invalid (see `INVALID_NUMBER`).
-    pub fn token(&self, number: &str) -> Option<String> {
-        if is_token(number) {
-            return Some(number.to_string());
-        }
+    /// Returns the ID that all tokens must have, if this is the key of a database.
+    pub fn required_id(&self) -> Option<KeyId> {
+        matches!(self.accepts, Accepts::Own).then_some(self.id)
+    }
 
+    /// Returns the token for a number, ignoring separators. An existing token is returned unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the number is invalid, or is a token of another key.
+    pub fn token(&self, number: &str) -> Result<String, TokenizeError> {
+        self.tokenize(number).map(Cow::into_owned)
+    }
+
+    /// Checks the tokens that are written in a schema or a pack.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of them belongs to another database.
+    pub fn check_literals<'t>(&self, mut tokens: impl Iterator<Item = &'t str>) -> Result<(), TokenError> {
+        tokens.try_for_each(|token| {
+            self.id.check_lookup(token).map_err(|reason| TokenError::Literal(token.to_string(), reason))
+        })
+    }
+
+    fn compute(&self, number: &str) -> Option<String> {
         // The parts of a key from `join_key`, such as a bank and an account, can be any text.
         let is_composite = number.contains('|');
         let bytes_max = if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES };
@@ -77,14 +124,27 @@ impl TokenKey {
     }
 
     fn digest(&self, text: &str) -> String {
-        let hash = hmac::sign(&self.0, text.as_ref());
-        hex(hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
+        let hash = hmac::sign(&self.secret, text.as_ref());
+        let mut bytes: [u8; 16] = *hash.as_ref().first_chunk().expect("a SHA-256 hash has 32 bytes");
+
+        // The ID comes last, so that comparisons of different tokens end early.
+        bytes[12..].copy_from_slice(&self.id.0.to_be_bytes());
+        hex(&bytes)
     }
 }
 
 impl Tokenizer for TokenKey {
-    fn tokenize(&self, number: &str) -> Option<String> {
-        self.token(number)
+    fn tokenize<'t>(&self, text: &'t str) -> Result<Cow<'t, str>, TokenizeError> {
+        let (token, id) = match KeyId::of(text) {
+            Some(id) => (Cow::from(text), id),
+            None => (self.compute(text).ok_or(TokenizeError::Invalid)?.into(), self.id),
+        };
+
+        match &self.accepts {
+            Accepts::Own => self.id.check(id).map(|()| token),
+            Accepts::Consistent(first) if *first.get_or_init(|| id) != id => Err(TokenizeError::Mixed),
+            Accepts::Consistent(_) | Accepts::All => Ok(token),
+        }
     }
 }
 
@@ -92,7 +152,7 @@ impl Tokenizer for TokenKey {
 pub fn expand(cases: &str) -> String {
     let call = Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("the regex is valid");
     let key = TokenKey::for_test_cases();
-    let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
+    let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|_| call[0].to_string());
     call.replace_all(cases, token).into_owned()
 }
 

@@ -1,7 +1,7 @@
 //! The stored data that rules read: entities, their histories, ledgers and lists.
 
 use super::{computed_inputs::Normalizer, is_token, matching::Matching};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tollgate_cel::Program;
 use tollgate_procedures::{abort::Abort, builtin, parameter::ValueError, transaction::Tx};
 use tollgate_schema::{
@@ -9,6 +9,7 @@ use tollgate_schema::{
     decision_tables::DecisionTable,
     derived::Wanted,
     row::Slot,
+    token::KeyId,
     types::Type,
     value::{Value, convert},
 };
@@ -52,6 +53,8 @@ pub struct EntityPath {
     pub history_names: Vec<String>,
     /// Whether the key is tokenized.
     pub(crate) is_token: bool,
+    /// The ID of the database's data key, which the registry sets once it is known.
+    pub key_id: OnceLock<KeyId>,
     pub ledgers: Vec<Ledger>,
     /// The columns of its row that rules read, each with the hash that identifies it in a stored decision.
     pub row_columns: Vec<(usize, i64)>,
@@ -64,13 +67,16 @@ impl EntityPath {
         histories.filter(move |(history, _)| program.reads_history(number, *history)).map(|(_, path)| path)
     }
 
-    /// Rejects a plaintext key if the entity is tokenized.
+    /// Rejects a plaintext key or a token of another database if the entity is tokenized.
     pub fn check_token(&self, text: &str) -> Result<(), ValueError> {
         if self.is_token && !is_token(text) {
             Err(ValueError::Invalid(format!(
                 "{} keys are tokenized; get the token from POST /api/v1/tokens",
                 self.name
             )))
+        } else if let Some(id) = self.key_id.get().filter(|_| self.is_token) {
+            id.check_lookup(text)
+                .map_err(|reason| ValueError::Invalid(format!("the {} key {reason}", self.name)))
         } else {
             Ok(())
         }

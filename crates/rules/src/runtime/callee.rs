@@ -8,7 +8,7 @@ use super::{
 use crate::{
     formats::{prepare, tokens::TokenKey},
     masking,
-    model::{Policies, Policy},
+    model::{OutputField, Policies, Policy},
 };
 use std::sync::{Arc, OnceLock};
 use tollgate_procedures::{
@@ -116,6 +116,11 @@ impl Callee for PolicyCallee {
 
     fn columns(&self) -> &[(String, Type)] {
         &self.columns
+    }
+
+    fn returns_token(&self, position: usize) -> bool {
+        let column = self.policy.outputs.response_columns().nth(position);
+        matches!(column, Some((_, OutputField::Value(value))) if self.policy.event.tokens.contains(&value))
     }
 
     fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {

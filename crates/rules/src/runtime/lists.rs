@@ -7,8 +7,8 @@ use super::{
     system_tables::{IndexKey, Partitions},
 };
 use crate::{
-    formats::tokens::{INVALID_NUMBER, TokenKey},
-    model::{DecisionId, LIST_MARKER, ListUse, Policies, hex, parse_id},
+    formats::tokens::TokenKey,
+    model::{DecisionId, LIST_MARKER, ListUse, Policies, TOKEN_PREFIX, hex, parse_id},
 };
 use serde::{
     Serialize,
@@ -229,6 +229,34 @@ pub fn deploy(stores: &mut [&mut Store], lists: &[ListUse], now_us: i64) -> Resu
     Ok(())
 }
 
+/// Checks that the lists that a change tokenizes have no plaintext entries. `store` must be partition 0.
+pub fn check_new_tokens(store: &Store, before: &Policies, after: &Policies) -> Result<(), Abort> {
+    let lists = after.iter().filter(|policy| policy.has_tokens()).flat_map(|policy| &policy.sources.lists);
+    lists
+        .filter(|list| after.is_list_tokenized(&list.name) && !before.is_list_tokenized(&list.name))
+        .try_for_each(|list| check_only_tokens(store, &list.name))
+}
+
+fn check_only_tokens(store: &Store, list: &str) -> Result<(), Abort> {
+    let Some(table) = store.catalog().find("TOLLGATE_LISTS") else { return Ok(()) };
+    let end = IndexKey::new(list).into_bytes();
+
+    // Tokens are adjacent in the index, so any other entry sorts before or after all of them.
+    for start in [LIST_MARKER, &format!("{TOKEN_PREFIX}g")] {
+        let start = IndexKey::new(list).text(start).into_bytes();
+        let mut rows =
+            store.index_range(table, BY_LIST_AND_ENTRY, Bound::Excluded(&start), Bound::Included(&end));
+        if rows.next().is_some_and(|row| !TollgateListsRef::from(row).entry().starts_with(TOKEN_PREFIX)) {
+            return Err(Abort::user(format!(
+                "list {list} has plaintext entries, which would never match a token; remove them first, or \
+                 declare a list with another name, and add them again after the deployment"
+            )));
+        }
+    }
+
+    Ok(())
+}
+
 /// Creates the missing lists in one partition. A list declared by several policies gets the initial entries
 /// of all of them.
 pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
@@ -366,7 +394,7 @@ pub fn entry_normalizer<'k>(
             normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|text| text != entry);
         let entry = normalized.as_deref().unwrap_or(entry);
         match key {
-            Some(key) => key.token(entry).ok_or_else(|| ValueError::Invalid(INVALID_NUMBER.to_string())),
+            Some(key) => key.token(entry).map_err(|reason| ValueError::Invalid(reason.to_string())),
             None => matching.typed_entry(entry, number_type),
         }
     }

@@ -398,12 +398,15 @@ impl<'a> Planner<'a> {
         let Some(function) = from_extension.or(built_in) else { return Ok(None) };
         let converted =
             arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
-        let arguments = converted.collect::<Result<_>>()?;
+        let arguments = converted.collect::<Result<Vec<_>>>()?;
 
         let columns = function.columns.iter().map(|column| (column.name.as_str(), column.sql_type));
         let columns = columns.chain(with_ordinality.then_some(("ordinality", SqlType::BigInt)));
-        let fields: Vec<Field> =
-            columns.map(|(name, sql_type)| Field::new(self.fold_case(name), self.slot(), sql_type)).collect();
+        let fields: Vec<Field> = columns
+            .map(|(name, sql_type)| {
+                Field::new(self.fold_case(name), self.slot_for(sql_type, &arguments), sql_type)
+            })
+            .collect();
         let slots = fields.iter().map(|field| field.slot).collect();
 
         Ok(Some(Relation { node: Node::Function { function, arguments, slots }, fields }))

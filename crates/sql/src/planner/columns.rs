@@ -28,6 +28,9 @@ impl Planner<'_> {
         for (column, &location) in table.columns.iter().zip(&table.layout.slots) {
             let slot = self.slot();
             let storage = column.column_type;
+            if column.is_token() {
+                self.mark_carrier(slot);
+            }
 
             // With VoltDB's conventions, JSON is an ordinary string.
             let is_plain_string = !self.is_postgresql() && column.declared_type().is_json();
@@ -100,7 +103,7 @@ impl Planner<'_> {
             let Some((to, modifier)) = target(position, field) else { continue };
             let expr = self.assign_cast(field.typed(), to, modifier)?;
             field.is_integral |= field.sql_type.is_integer();
-            field.slot = self.slot();
+            field.slot = self.slot_for(to, [&expr]);
             field.sql_type = to;
             field.declared = None;
             computed.push((field.slot, expr));

@@ -299,7 +299,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Result<Arc<Subquery>> {
-        let column = column.map(|expr| (self.slot(), expr));
+        let column = column.map(|expr| (self.slot_for(SqlType::Text, [&expr]), expr));
         let slot = column.as_ref().map(|(slot, _)| *slot);
         let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice())?;
         let outer = Vec::from_iter(node.outer(self.state.parameters.len()));

@@ -10,7 +10,7 @@ use crate::{
     error::Result,
     expression::{Expr, Slot},
     plan::{Access, JoinKind, Load, Node, Placement, Scan, ViewScan},
-    system_view::SYSTEM_SCHEMA,
+    system_view::{SYSTEM_SCHEMA, TokenRows},
 };
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 use std::{collections::BTreeSet, sync::Arc};
@@ -157,6 +157,7 @@ impl<'a> Planner<'a> {
         outer: Outer,
         computed: &mut Vec<(Slot, Expr)>,
     ) -> Result<Field> {
+        let declared = left.token_type().and(right.token_type());
         let (mut both, sql_type) = self.unify(vec![left.typed(), right.typed()], "compare")?;
         let prefers_right = outer == Outer::Neither && self.is_postgresql() && left.sql_type != sql_type;
         let (field, side) = if outer == Outer::Right || prefers_right { (right, 1) } else { (left, 0) };
@@ -166,12 +167,12 @@ impl<'a> Planner<'a> {
             _ => both.swap_remove(side),
         };
 
-        let slot = if let Expr::Slot(slot) = expr { slot } else { self.slot() };
+        let slot = if let Expr::Slot(slot) = expr { slot } else { self.slot_for(sql_type, [&expr]) };
         if expr != Expr::Slot(slot) {
             computed.push((slot, expr));
         }
 
-        Ok(Field { declared: field.token_type(), ..Field::new(field.name, slot, sql_type) })
+        Ok(Field { declared, ..Field::new(field.name, slot, sql_type) })
     }
 
     fn join_nodes(&mut self, left: Node, right: Node, outer: Outer, conditions: Vec<Expr>) -> Result<Node> {
@@ -303,7 +304,7 @@ impl<'a> Planner<'a> {
             }
             None => {
                 let value = self.apply(&name, arguments)?;
-                let slot = self.slot();
+                let slot = self.slot_for(value.sql_type, [&value.expr]);
                 let fields = vec![Field::new(self.fold_case(&name), slot, value.sql_type)];
                 Relation { node: Node::Values { rows: vec![vec![value.expr]], slots: vec![slot] }, fields }
             }
@@ -399,7 +400,7 @@ impl<'a> Planner<'a> {
         let mut views = self.context.system_views.iter();
         let view = views.find(|view| view.definition().name.eq_ignore_ascii_case(name))?.clone();
         let (stored, _) = self.scan(self.context.catalog.find(view.definition().table)?);
-        let fields: Vec<_> = view
+        let mut fields: Vec<_> = view
             .definition()
             .columns
             .iter()
@@ -408,6 +409,14 @@ impl<'a> Planner<'a> {
                 ..Field::new(self.fold_case(column), self.slot(), *sql_type)
             })
             .collect();
+
+        for (field, (column, _)) in fields.iter_mut().zip(view.definition().columns) {
+            let tokens = view.tokens_in(column);
+            field.declared = (tokens == TokenRows::All).then_some(tollgate_schema::token::TOKEN);
+            if tokens != TokenRows::None {
+                self.mark_carrier(field.slot);
+            }
+        }
 
         let scan = Scan {
             first: fields[0].slot,

@@ -160,7 +160,7 @@ impl<'a> Planner<'a> {
             // A plain column keeps its slot, because subqueries and conditions already refer to it.
             keys.push(match key {
                 Expr::Slot(slot) if ungrouped.remove(slot) => (*slot, key.clone()),
-                _ => (self.slot(), key.clone()),
+                _ => (self.slot_for(SqlType::Text, [key]), key.clone()),
             });
         }
 

@@ -13,6 +13,7 @@ mod postgres;
 pub(crate) mod procedure_call;
 mod query;
 mod select;
+pub(crate) mod token_flow;
 pub(crate) mod tokens;
 mod variables;
 mod volatile;
@@ -241,6 +242,8 @@ struct State {
     has_tokens: bool,
     /// The slots other than parameters that are known to hold tokens.
     token_slots: Slots,
+    /// The slots that may contain tokens (see [`token_flow`]).
+    token_carriers: Slots,
 }
 
 #[derive(Default)]
@@ -308,6 +311,7 @@ impl Field {
             sql_type: resolve_unknown(self.sql_type),
             declared: self.declared,
             is_integral: self.is_integral,
+            carries_token: false,
         }
     }
 }
@@ -407,7 +411,8 @@ impl<'a> Planner<'a> {
 
         self.optimizer().run_partitionwise(&mut node);
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
-        let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
+        let columns = fields.iter().map(|field| self.result_column(field)).collect();
+        let query = Query::new(node, self.state.frame, columns, slots);
 
         Ok(Statement::Query(match explanation {
             Some(lines) => query.with_explanation(heading, lines).with_analysis(syntax.analysis),

@@ -185,7 +185,9 @@ impl<'a> Planner<'a> {
         let left = self.adopt_type(left, right.sql_type)?;
         let right = self.adopt_type(right, left.sql_type)?;
         let common = self.comparison_type(left.sql_type, right.sql_type)?;
-        Ok(Box::new([self.convert(left, common)?, self.convert(right, common)?]))
+        let mut operands = [self.convert(left, common)?, self.convert(right, common)?];
+        self.guard_operands(&mut operands, common)?;
+        Ok(Box::new(operands))
     }
 
     /// Expands a row comparison. For example, `(a, b) < (c, d)` becomes `a < c OR a = c AND b < d`.
@@ -311,7 +313,9 @@ impl<'a> Planner<'a> {
     /// Plans `all[0] IN (all[1], …)`, converting all operands to their common type.
     pub(super) fn membership(&mut self, mut all: Vec<Typed>) -> Result<Expr> {
         self.align_tokens(&mut all, TokenUse::Equality)?;
-        let (mut list, _) = self.unify(all, "compare")?;
+        let (mut list, common) = self.unify(all, "compare")?;
+        self.guard_operands(&mut list, common)?;
+
         let value = list.remove(0);
         let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };
 
@@ -383,7 +387,9 @@ impl<'a> Planner<'a> {
         let value = self.adopt_type(value, element)?;
         let common = self.comparison_type(value.sql_type, element)?;
 
-        Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
+        let mut operands = [self.convert(value, common)?, self.convert(array, common.array())?];
+        self.guard_operands(&mut operands, common)?;
+        Ok(Expr::Any(op, Box::new(operands)))
     }
 
     fn like(&mut self, name: &str, mut arguments: Vec<Typed>, escape: Option<&ast::Value>) -> Result<Expr> {
@@ -472,6 +478,7 @@ impl<'a> Planner<'a> {
             _ => operand,
         };
 
+        let operand = self.untracked(operand);
         let Some(sized) = sized_type(to, sizes) else { return Ok(operand) };
         let check = Function::metered(&sized.to_string(), "any -> same", move |args, _| {
             cast_to_column(&args[0], sized)

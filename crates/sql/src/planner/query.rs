@@ -269,12 +269,13 @@ impl<'a> Planner<'a> {
             let cells =
                 self.with_scope(Vec::new(), |planner| planner.exprs(syntax.iter().map(|row| &row[column])))?;
             let (cells, sql_type) = self.unify(cells, "combine")?;
+            let slot = self.slot_for(sql_type, &cells);
             for (row, cell) in rows.iter_mut().zip(cells) {
                 row.push(cell);
             }
 
             let name = format!("{}{}", if self.is_postgresql() { "column" } else { "C" }, column + 1);
-            fields.push(Field::new(name, self.slot(), sql_type));
+            fields.push(Field::new(name, slot, sql_type));
         }
 
         Ok(Relation { node: Node::Values { rows, slots: slots_of(&fields) }, fields })
@@ -291,15 +292,18 @@ impl<'a> Planner<'a> {
             // A union can add a label to a column of tokens. The other operations compare their inputs.
             let is_mixed = op == SetOperator::Union && sources().any(|source| source.token_type().is_none());
             let declared = sources().find_map(Field::token_type).filter(|_| !is_mixed);
+            let values = Vec::from_iter(sources().map(|source| Expr::Slot(source.slot)));
             fields.push(Field {
                 declared,
                 is_integral,
-                ..Field::new(first.name.clone(), self.slot(), sql_type)
+                ..Field::new(first.name.clone(), self.slot_for(sql_type, &values), sql_type)
             });
         }
 
-        let inputs =
-            operands.into_iter().map(|operand| self.aligned(operand, &fields)).collect::<Result<Vec<_>>>()?;
+        let inputs = operands
+            .into_iter()
+            .map(|operand| self.aligned(operand, &fields, op != SetOperator::Union))
+            .collect::<Result<Vec<_>>>()?;
         let node = match op {
             SetOperator::Union if is_all => Node::Union { inputs },
             SetOperator::Union => {
@@ -322,7 +326,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Projects a relation onto the slots and types of `fields`.
-    fn aligned(&mut self, relation: Relation, fields: &[Field]) -> Result<Node> {
+    fn aligned(&mut self, relation: Relation, fields: &[Field], is_compared: bool) -> Result<Node> {
         if relation.fields.len() != fields.len() {
             let first = fields.len();
             let other = relation.fields.len();
@@ -347,7 +351,13 @@ impl<'a> Planner<'a> {
                 value = self.as_token(value, super::tokens::TokenUse::Equality)?;
             }
 
-            Ok((to.slot, self.coerce(value, to.sql_type, Coercion::Implicit)?))
+            let mut expr = self.coerce(value, to.sql_type, Coercion::Implicit)?;
+            self.derive(to.slot, to.sql_type, [&expr]);
+            if is_compared && self.carries_token(&Expr::Slot(to.slot), to.sql_type) {
+                self.guard(&mut expr, to.sql_type)?;
+            }
+
+            Ok((to.slot, expr))
         });
 
         let computed = computed.collect::<Result<_>>()?;
@@ -366,7 +376,7 @@ impl<'a> Planner<'a> {
             let round = *round;
             let mut fields = fields.clone();
             for field in &mut fields {
-                field.slot = self.slot();
+                field.slot = self.slot_for(field.sql_type, [&Expr::Slot(field.slot)]);
             }
 
             Relation { node: Node::WorkTableScan { slots: slots_of(&fields), round }, fields }
@@ -413,7 +423,7 @@ impl<'a> Planner<'a> {
             };
             fields.push(Field {
                 declared: field.token_type(),
-                ..Field::new(field.name.clone(), self.slot(), sql_type)
+                ..Field::new(field.name.clone(), self.slot_for(sql_type, [&Expr::Slot(field.slot)]), sql_type)
             });
         }
 
@@ -425,7 +435,7 @@ impl<'a> Planner<'a> {
         }
 
         self.count_joins(1)?;
-        let inputs = Box::new([self.aligned(first, &fields)?, self.aligned(step, &fields)?]);
+        let inputs = Box::new([self.aligned(first, &fields, false)?, self.aligned(step, &fields, false)?]);
         Ok(Relation { node: Node::Recursion { inputs, is_all, slots: slots_of(&fields), round }, fields })
     }
 }

@@ -326,7 +326,7 @@ impl<'a> Planner<'a> {
                     slot
                 }
                 _ => {
-                    let slot = self.slot();
+                    let slot = self.slot_for(sql_type, [&expr]);
                     computed.push((slot, expr));
                     slot
                 }

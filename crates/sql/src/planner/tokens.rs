@@ -4,7 +4,7 @@
 //! A request has the key, so its values are converted. A stored definition does not: its parameters become
 //! tokens, which the router converts before a call runs, and its other operands must already be tokens.
 
-use super::{Planner, Typed, type_error};
+use super::{Planner, Typed, token_flow::cast_operand, type_error};
 use crate::{
     Datum, Function, SqlError, SqlType,
     error::Result,
@@ -13,11 +13,11 @@ use crate::{
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::CompareOp,
-    token::{self, TOKEN, TOKEN_PREFIX, TokenizeError, Tokenizer},
+    token::{self, TOKEN, TokenizeError, Tokenizer},
 };
 
 /// The name of the function that converts or checks a value at run time.
-const CONVERSION: &str = "::token";
+pub(super) const CONVERSION: &str = "::token";
 
 /// The approximate cost of hashing one number.
 const CONVERSION_STEPS: usize = 512;
@@ -61,7 +61,7 @@ impl Planner<'_> {
         typed.declared == Some(TOKEN) || self.state.has_tokens && self.yields_token(&typed.expr)
     }
 
-    fn yields_token(&self, expr: &Expr) -> bool {
+    pub(super) fn yields_token(&self, expr: &Expr) -> bool {
         match expr {
             Expr::Slot(slot) => match self.state.parameters.get(*slot) {
                 Some(parameter) => parameter.token_role.is_token(),
@@ -85,15 +85,6 @@ impl Planner<'_> {
         others.peek().is_some() && others.all(|expr| self.yields_token(expr))
     }
 
-    fn derives_from_token(&self, expr: &Expr) -> bool {
-        match expr {
-            Expr::Call(..) | Expr::Cast(..) | Expr::Coalesce(_) => {
-                expr.operands().iter().any(|operand| self.derives_from_token(operand))
-            }
-            _ => self.yields_token(expr),
-        }
-    }
-
     /// Propagates the type to or from a newly planned expression, and rejects one that mistakes a token for
     /// its number.
     pub(super) fn track_tokens(&mut self, mut typed: Typed) -> Result<Typed> {
@@ -107,7 +98,7 @@ impl Planner<'_> {
             return Ok(typed);
         }
 
-        self.check_digit_test(&typed)?;
+        self.guard_call(&mut typed)?;
         self.check_inferred_arguments(&typed.expr)?;
         if typed.sql_type.is_string() && self.yields_token(&typed.expr) {
             typed.declared = Some(TOKEN);
@@ -116,28 +107,11 @@ impl Planner<'_> {
         Ok(typed)
     }
 
-    /// Rejects a condition such as `card LIKE '4111%'` or `right(card, 4) = '1111'`.
-    fn check_digit_test(&self, typed: &Typed) -> Result<()> {
-        let test = if let Expr::Not(negated) = &typed.expr { &**negated } else { &typed.expr };
-        let list = if let Expr::In(_, list) = test { &list[..] } else { &[] };
-        let is_digits = |operand: &Expr| matches!(operand, Expr::Literal(datum) if has_digits(datum));
-
-        if typed.sql_type == SqlType::Boolean
-            && (list.iter().any(has_digits) || test.operands().iter().any(is_digits))
-            && test.operands().iter().any(|operand| self.derives_from_token(operand))
-        {
-            let message = "a TOKEN does not contain the digits of its number; compare the column itself with \
-                           =, or store the digits that you need in another column";
-            return Err(type_error(message.to_string()));
-        }
-
-        Ok(())
-    }
-
     /// Rejects a function of a parameter whose author may not know that it is a token.
     fn check_inferred_arguments(&self, expr: &Expr) -> Result<()> {
         let Expr::Call(function, operands) = expr else { return Ok(()) };
         let is_inferred = |operand: &Expr| {
+            let operand = cast_operand(operand).unwrap_or(operand);
             matches!(operand, Expr::Slot(slot) if self.state.parameters.get(*slot)
                 .is_some_and(|parameter| parameter.token_role == TokenRole::Inferred))
         };
@@ -145,7 +119,7 @@ impl Planner<'_> {
         let name = function.name.to_ascii_lowercase();
         let only_copies =
             ["||", "concat", "format", "json", "to_json"].iter().any(|start| name.starts_with(start));
-        if !only_copies && operands.iter().any(is_inferred) {
+        if !only_copies && cast_operand(expr).is_none() && operands.iter().any(is_inferred) {
             return Err(type_error(format!(
                 "{name} would receive a token, because this parameter is also used as one; declare the \
                  parameter as TOKEN if that is intended, or pass the result in another parameter"
@@ -181,7 +155,13 @@ impl Planner<'_> {
     /// Converts a value to a token, or an array to an array of tokens.
     pub(super) fn as_token(&mut self, typed: Typed, usage: TokenUse) -> Result<Typed> {
         if self.is_token(&typed) {
-            return Ok(typed);
+            // A cast must not hide an indexed column.
+            let expr = cast_operand(&typed.expr).cloned().unwrap_or(typed.expr);
+            if let Expr::Slot(slot) = expr {
+                self.state.token_slots.insert(slot);
+            }
+
+            return Ok(Typed { expr, ..typed });
         }
 
         let from = typed.sql_type.element().unwrap_or(typed.sql_type);
@@ -225,19 +205,18 @@ impl Planner<'_> {
     }
 
     fn conversion(&self, usage: TokenUse) -> Conversion {
-        match (self.context.tokenizer, usage) {
-            (_, TokenUse::Order) => Conversion::Refused(
-                "the order of tokens is unrelated to their numbers; compare a TOKEN with = or IN",
-            ),
-            (None, _) => Conversion::Refused(NOT_A_TOKEN),
+        let refusal = if usage == TokenUse::Order {
+            Some("the order of tokens is unrelated to their numbers; compare a TOKEN with = or IN")
+        } else if self.context.tokenizer.is_none() {
+            Some(NOT_A_TOKEN)
+        } else if self.context.masks_personal && usage != TokenUse::Assignment {
             // A reader who can convert numbers can reverse tokens by trying all numbers.
-            (Some(_), _) if self.context.masks_personal && usage != TokenUse::Assignment => {
-                Conversion::Refused(
-                    "using a number as a TOKEN requires the PERSONAL permission; use the token",
-                )
-            }
-            (Some(tokenizer), _) => Conversion::With(tokenizer.clone()),
-        }
+            Some("using a number as a TOKEN requires the PERSONAL permission; use the token")
+        } else {
+            None
+        };
+
+        Conversion { key: self.context.tokenizer.cloned(), refusal, usage }
     }
 }
 
@@ -245,27 +224,36 @@ impl Planner<'_> {
 pub const NOT_A_TOKEN: &str = "this value must be a token; use an unmodified parameter, a TOKEN variable or \
                                column, or a token from /api/v1/tokens";
 
-/// The treatment of a value that is not a token yet.
-enum Conversion {
-    With(Arc<dyn Tokenizer>),
-    /// The value is an error with this message.
-    Refused(&'static str),
+/// The treatment of a value that does not have the type `TOKEN` yet.
+struct Conversion {
+    key: Option<Arc<dyn Tokenizer>>,
+    /// The error for a number, if it must not be converted.
+    refusal: Option<&'static str>,
+    usage: TokenUse,
 }
 
 impl Conversion {
     fn apply(&self, datum: &Datum) -> Result<Datum> {
-        match (datum, self) {
+        match (datum, self.refusal) {
             (Datum::Array(elements), _) => {
                 elements.iter().map(|element| self.apply(element)).collect::<Result<_>>().map(Datum::Array)
             }
-            _ if needs_no_conversion(datum) => Ok(datum.clone()),
-            (_, Conversion::With(tokenizer)) => {
-                let invalid = || SqlError::value(format!("the value of a TOKEN {}", TokenizeError::Invalid));
-                tokenizer.tokenize(datum.as_str()).map(Datum::text).ok_or_else(invalid)
-            }
-            (_, Conversion::Refused(message)) => Err(SqlError::value(*message)),
+            (_, Some(message)) if !needs_no_conversion(datum) => Err(SqlError::value(message)),
+            _ if datum.is_null() || datum.as_str().is_empty() => Ok(datum.clone()),
+            _ => match (token::convert(self.key.as_deref(), datum.as_str()), self.usage) {
+                (Ok(token), _) => Ok(Datum::text(&*token)),
+                // Rows from before a token reset can still be found.
+                (Err(TokenizeError::Retired), TokenUse::Equality | TokenUse::Elements | TokenUse::Order) => {
+                    Ok(datum.clone())
+                }
+                (Err(reason), _) => Err(invalid(reason)),
+            },
         }
     }
+}
+
+pub(super) fn invalid(reason: TokenizeError) -> SqlError {
+    SqlError::value(format!("the value of a TOKEN {reason}"))
 }
 
 /// Returns whether a value is NULL, a token or the empty string, which stands for no number and sorts first.
@@ -273,17 +261,5 @@ fn needs_no_conversion(datum: &Datum) -> bool {
     match datum {
         Datum::Text(text) => text.is_empty() || token::is_token(text.as_str()),
         other => other.is_null(),
-    }
-}
-
-/// Returns whether a constant looks like part of a number rather than part of a token.
-fn has_digits(datum: &Datum) -> bool {
-    match datum {
-        Datum::Text(text) => {
-            !text.contains(TOKEN_PREFIX)
-                && text.as_bytes().windows(4).any(|run| run.iter().all(u8::is_ascii_digit))
-        }
-        Datum::Array(elements) => elements.iter().any(has_digits),
-        _ => false,
     }
 }

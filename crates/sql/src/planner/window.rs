@@ -56,7 +56,11 @@ impl<'a> Planner<'a> {
             None => WindowFrame::default(),
         };
 
-        let slot = self.slot();
+        let sources = match &function {
+            WindowFunction::Aggregate(aggregate) => &aggregate.arguments,
+            _ => &arguments,
+        };
+        let slot = self.slot_for(result.sql_type, sources);
 
         Ok((Window { slot, function, arguments, partition, order, frame }, result))
     }

@@ -317,6 +317,8 @@ impl<'a> Planner<'a> {
 
         let typed = if column.is_token() {
             self.as_token(typed, TokenUse::Assignment).map_err(in_column)?
+        } else if self.carries_token(&typed.expr, typed.sql_type) {
+            return Err(in_column(super::type_error(crate::LOSES_TOKEN.to_string())));
         } else {
             typed
         };

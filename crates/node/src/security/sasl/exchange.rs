@@ -14,6 +14,10 @@ pub const NONCE_BYTES: usize = 24;
 pub trait Users {
     /// Returns the SCRAM keys for `name`. An unknown user gets decoy keys that match no password.
     fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys;
+    /// Returns whether keys that `scram_keys` returned earlier still belong to the user's password.
+    fn is_current(&self, hash: Hash, name: &str, keys: &ScramKeys) -> bool {
+        self.scram_keys(hash, name) == *keys
+    }
     fn admits_password(&self, name: &str, password: &str) -> bool;
     /// Decides a SCRAM login. It is also called for an invalid proof, so that failures can be counted.
     fn admits_proof(&self, name: &str, is_valid: bool) -> bool;

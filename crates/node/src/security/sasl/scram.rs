@@ -66,7 +66,7 @@ pub(super) fn check(
     auth_message.push_str(last.without_proof);
 
     // The password may have changed, or the user may have been replaced, since the challenge.
-    let is_current = users.scram_keys(hash, &user) == keys;
+    let is_current = users.is_current(hash, &user, &keys);
     let signature = keys.verify_proof(hash, auth_message.as_bytes(), &last.proof);
     let signature = if is_current { signature } else { None };
     match (users.admits_proof(&user, signature.is_some()), signature) {

@@ -101,7 +101,9 @@ impl<'a> Planner<'a> {
             Ok((SqlType::Text, Some(_))) if operand.sql_type.is_number() => {
                 Err(SqlError::unsupported("a cast from a number to \"char\""))
             }
-            Ok(to) => self.coerce_and_modify(operand, to, Coercion::Explicit),
+            Ok(to) => {
+                self.coerce_and_modify(operand, to, Coercion::Explicit).map(|cast| self.untracked(cast))
+            }
             Err(error) => {
                 let name = type_name.to_ascii_lowercase().replace('"', "").replace("pg_catalog.", "");
                 let cast =

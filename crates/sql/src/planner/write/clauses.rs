@@ -104,7 +104,8 @@ impl<'a> Planner<'a> {
             };
             let sql_type = resolve_unknown(typed.sql_type);
 
-            columns.push(Column { declared: typed.declared, ..Column::new(name, sql_type) });
+            let carries_token = self.carries_token(&typed.expr, sql_type);
+            columns.push(Column { declared: typed.declared, carries_token, ..Column::new(name, sql_type) });
             values.push(typed.expr);
         }
 
