@@ -188,8 +188,8 @@ groups:
         annotations:
           summary: "Export {{ $labels.export }} is not delivering rows."
           description: >-
-            Run `tollgate export status` to see the last error. Undelivered rows accumulate in
-            memory.
+            Run `tollgate export status` to see the last error. Undelivered rows accumulate on
+            disk.
           runbook: "docs/operations/runbooks.md#tollgateexportstopped"
       - alert: TollgateExportLosesRows
         expr: sum by (job, export) (increase(tollgate_export_lost_rows_total[15m])) > 0

@@ -1,4 +1,5 @@
 //! Tests of the disk tier, entity copies, hot keys and parallel execution.
+mod backlog;
 mod backups;
 mod copies;
 mod disk;

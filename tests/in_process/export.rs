@@ -335,10 +335,39 @@ fn failed_requests_leave_no_gap() {
 }
 
 #[test]
-fn rejected_rows_become_dead_letters() {
+fn rejected_rows_wait_until_the_target_accepts_them() {
     let cluster = mock(3);
     let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
+
+    let rejected = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE; 3];
+    cluster.request_errors(RDKafkaApiKey::Produce, &rejected);
+    server.publish(1, 1);
+    server.wait_until_exported();
+
+    server.publish(1, 1_040_000);
+    server.publish(60, 1);
+    let is_blocked = |export: &PartitionExportStatus| {
+        let error = export.last_error.as_deref().unwrap_or_default();
+        export.state == ExportState::Waiting
+            && error.contains("(10400")
+            && error.contains("message.max.bytes")
+    };
+    server.wait("the remedy is reported", |_| server.status().iter().any(is_blocked));
+    server.node.stop();
+
+    let config = export(&cluster) + "properties = { 'message.max.bytes' = '2000000' }";
+    let server = Server { published: 62, ..Server::start(directory.path(), &config) };
+    server.wait_until_exported();
+    server.node.stop();
+    check(&read(&cluster, "told", 3), 62, 0);
+}
+
+#[test]
+fn rejected_rows_become_dead_letters() {
+    let cluster = mock(3);
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(directory.path(), &(export(&cluster) + "skip_rejected_rows = true"));
     server.publish(60, 1);
 
     // librdkafka rejects this oversized row before sending it.

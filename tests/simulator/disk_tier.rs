@@ -33,7 +33,8 @@ impl SimulatedTier {
 
         // With a policy, the server's tiering rule selects the tables.
         if catalog.packs.is_empty() {
-            let names = ["counters", "recent", "latest"].into_iter().filter(|_| rng.random_bool(0.7));
+            let names =
+                ["counters", "recent", "latest", "journal"].into_iter().filter(|_| rng.random_bool(0.7));
             tier.select(names.map(|name| catalog.find(name).expect("the table exists")).collect(), 0);
         }
 

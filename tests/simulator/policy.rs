@@ -103,7 +103,7 @@ pub(super) fn check(history: &BTreeMap<i64, Observation>, stores: &[&Store], end
     let mut decisions = Vec::new();
     for store in stores {
         for (_, _, row) in store.stream_read(stream, 0, usize::MAX) {
-            decisions.push(Decision::read(|column| integer(catalog.table(stream), row, column)));
+            decisions.push(Decision::read(|column| integer(catalog.table(stream), row.row(), column)));
         }
     }
 

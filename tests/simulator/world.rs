@@ -834,7 +834,7 @@ fn final_state(member: &Member) -> FinalState {
         let store = partition.store();
         last.expired += store.count(recent_table);
         for (_, _, row) in store.stream_read(journal_table, 0, usize::MAX) {
-            let values = record::decode_row(catalog.table(journal_table), row);
+            let values = record::decode_row(catalog.table(journal_table), row.row());
             last.journal.push((integer(&values[0]), integer(&values[1]), integer(&values[2])));
         }
 

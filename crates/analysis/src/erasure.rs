@@ -484,7 +484,9 @@ impl<'v> Search<'_, 'v> {
 
     /// Counts matching audit events. They cannot be deleted, because the audit log is a hash chain.
     fn audit_log(&mut self) -> Result<(), Abort> {
-        for row in self.snapshot.system_rows(TollgateAudit::ID).map(TollgateAuditRef::from) {
+        let stream = self.snapshot.tables.table_id(TollgateAudit::ID);
+        for row in self.snapshot.snapshots_for(stream).iter().flat_map(|view| view.stream_rows(stream)) {
+            let row = TollgateAuditRef::from(row.row());
             self.progress.step()?;
             self.matches.in_audit_log += u64::from(has_word(row.subject(), &self.key));
         }
@@ -702,6 +704,11 @@ pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -
 
         let name = &store.catalog().table(stream).name;
         let exporters = call.exporters.iter().filter(|exporter| exporter.stream == *name);
+        if store.catalog().table(stream).export_target.is_some() && exporters.clone().next().is_none() {
+            // All rows are waiting for an export that is not configured yet.
+            continue;
+        }
+
         let positions =
             exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
         let positions = positions.chain(exports::slowest_webhook(store, name));

@@ -227,6 +227,7 @@ impl From<AdmissionError> for ApiError {
                 ApiError::unavailable("writes_refused", format!("writes are temporarily rejected: {reason}"))
             }
             AdmissionError::NoLeader(_) => ApiError::unavailable("unavailable", text),
+            AdmissionError::Unreadable(_) => ApiError::unavailable("unavailable", text),
             AdmissionError::Busy => ApiError::unavailable("busy", text),
             AdmissionError::Stopping => ApiError::unavailable("stopping", text),
         }
@@ -252,6 +253,7 @@ impl From<SchemaRejection> for ApiError {
             SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
             SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
             SchemaRejection::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
+            SchemaRejection::Breaking(_) => ApiError::new(StatusCode::CONFLICT, "breaking_change", text),
             SchemaRejection::TestsFailed(_) => {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "tests_failed", text)
             }

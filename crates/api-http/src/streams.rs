@@ -29,6 +29,7 @@ use tollgate_node::{
 use tollgate_procedures::{
     Results,
     builtin::streams::{self, STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead},
+    storage::tier::DiskError,
 };
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::runtime::notifications;
@@ -154,7 +155,8 @@ async fn read_replica(
         let mut results = Results::new(&mut tables);
         let bounds = rows.stream_bounds(stream);
         let page = rows.stream_read(stream, offset, limit);
-        streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
+        DiskError::catch(|| streams::write_page(rows.catalog().table(stream), bounds, page, &mut results))
+            .map_err(|error| ApiError::unavailable("unavailable", error.to_string()))?;
         response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
         Ok(Reply::from_frame(frame))
     };

@@ -36,6 +36,8 @@ pub struct ExportConfig {
     /// Maximum number of unexported rows per stream and partition. Beyond it, the oldest rows are trimmed and
     /// never exported. 0 means no limit.
     pub backlog_rows_max: u64,
+    /// Whether a row that Kafka rejects becomes a dead letter, instead of blocking the export.
+    pub skip_rejected_rows: bool,
     /// Whether to force an exactly-once export to resume from the locally stored offset. This is needed if
     /// Kafka has lost the export's state, or if the data lake already has files with later offsets.
     pub reset: bool,
@@ -66,6 +68,7 @@ impl Default for ExportConfig {
             topic_prefix: String::new(),
             topics: BTreeMap::new(),
             backlog_rows_max: 0,
+            skip_rejected_rows: false,
             reset: false,
             properties: BTreeMap::new(),
             every_ms: 60_000,
@@ -185,6 +188,7 @@ impl ExportConfig {
             ("brokers", !self.brokers.is_empty()),
             ("topic_prefix", !self.topic_prefix.is_empty()),
             ("topics", !self.topics.is_empty()),
+            ("skip_rejected_rows", self.skip_rejected_rows),
             ("properties", !self.properties.is_empty()),
             ("format", self.format() != ExportFormat::Parquet),
             ("mode", self.mode() != ExportMode::ExactlyOnce),

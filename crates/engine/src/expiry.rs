@@ -72,13 +72,18 @@ impl Retention {
 
     /// Removes the stream's rows before the offset `before`, except those that still await delivery.
     fn trim(&self, store: &mut Store, stream: TableId, before: u64) {
+        store.trim_stream(stream, before.min(self.backlog_start(store, stream)));
+    }
+
+    /// Returns the offset of the first row that must be retained until it is delivered.
+    fn backlog_start(&self, store: &Store, stream: TableId) -> u64 {
         let def = store.catalog().table(stream);
         let name = &def.name;
         if def.export_target.is_some() && self.exports.iter().all(|export| export.stream != *name) {
-            return;
+            return 0;
         }
 
-        let (first, next) = store.stream_bounds(stream);
+        let (_, next) = store.stream_bounds(stream);
         let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
@@ -88,10 +93,7 @@ impl Retention {
         let undelivered =
             webhook.map(|position| position.max(next.saturating_sub(self.webhook_backlog_rows)));
 
-        let before = unexported.chain(undelivered).fold(before, u64::min);
-        if before > first {
-            store.trim_stream(stream, before);
-        }
+        unexported.chain(undelivered).fold(next, u64::min)
     }
 }
 
@@ -266,12 +268,19 @@ impl Expiry {
 
         let cutoff_us = now_us.saturating_sub(notifications::RETENTION_US);
         for &stream in &self.streams {
-            if store.catalog().table(stream).is_notification_stream() {
-                let oldest = store.stream_read(stream, 0, ROWS_PER_TICK_MAX);
-                let last = oldest.take_while(|(_, at_us, _)| *at_us < cutoff_us).last().map(|row| row.0);
-                if let Some(last) = last {
-                    retention.trim(store, stream, last + 1);
-                }
+            if !store.catalog().table(stream).is_notification_stream() || store.count(stream) == 0 {
+                continue;
+            }
+
+            // The backlog may be on disk, and cannot expire.
+            let delivered =
+                retention.backlog_start(store, stream).saturating_sub(store.stream_bounds(stream).0);
+            let oldest = store.stream_read(stream, 0, ROWS_PER_TICK_MAX.min(delivered as usize));
+            let expired = oldest.take_while(|(_, at_us, _)| *at_us < cutoff_us).map(|row| row.0);
+
+            // The disk reports an unreadable row, which remains until the row limit trims it.
+            if let Ok(Some(last)) = DiskError::catch(|| expired.last()) {
+                store.trim_stream(stream, last + 1);
             }
         }
     }

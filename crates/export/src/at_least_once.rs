@@ -163,11 +163,11 @@ impl AtLeastOnce {
         let mut delivered = vec![0; self.partition_exports.len()];
         for report in reports {
             let (index, offset) = untag(report.tag);
-            let progress = &mut self.partition_exports[index].progress;
+            let export = &mut self.partition_exports[index];
             match report.failure {
-                None => delivered[index] += u64::from(progress.delivered(offset)),
+                None => delivered[index] += u64::from(export.progress.delivered(offset)),
                 Some(code) => {
-                    progress.failed(offset, retry::classify_row_error(code));
+                    export.record_failure(offset, code);
                     if failed.is_ok() || retry::classify_row_error(code) == Failure::Permanent {
                         failed = Err(ExportError::Row { offset, code });
                     }
@@ -207,7 +207,8 @@ impl AtLeastOnce {
         let mut has_read = false;
         for (index, pending) in reads {
             let slice = pending.wait(&self.caller)?;
-            let outcome = self.partition_exports[index].send(&self.caller, producer, index, &slice)?;
+            let outcome =
+                self.partition_exports[index].send(&self.export, &self.caller, producer, index, &slice)?;
             has_read |= outcome == SendOutcome::All;
         }
 

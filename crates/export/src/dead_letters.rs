@@ -1,5 +1,5 @@
-//! Dead letters: rows that the target permanently rejects. They are appended to the stream's export error
-//! topic, in the same partition, together with the reason.
+//! Dead letters: rows that the target permanently rejects. With `skip_rejected_rows`, they are appended to
+//! the stream's export error topic, in the same partition, together with the reason.
 
 use crate::calls::{CallError, Caller};
 use tollgate_engine::call::PartitionId;

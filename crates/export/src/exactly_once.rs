@@ -209,7 +209,9 @@ impl ExactlyOnce {
 
         let rows = self.partition_export.progress.in_flight_rows() as u64;
         self.partition_export.progress.all_delivered();
-        self.partition_export.stats.record_delivered(rows);
+        if rows > 0 || !self.partition_export.is_blocked() {
+            self.partition_export.stats.record_delivered(rows);
+        }
         self.partition_export.publish_position();
         self.backoff.succeeded();
 
@@ -234,7 +236,7 @@ impl ExactlyOnce {
             if self.partition_export.wants_rows(&self.caller) {
                 let slice = self.partition_export.start_reading(&self.caller)?.wait(&self.caller)?;
                 let before = self.partition_export.progress.next();
-                self.partition_export.send(&self.caller, producer, 0, &slice)?;
+                self.partition_export.send(&self.export, &self.caller, producer, 0, &slice)?;
                 has_read = self.partition_export.progress.next() > before;
             }
 
@@ -256,7 +258,7 @@ impl ExactlyOnce {
         for report in producer.context().take_reports() {
             let Some(code) = report.failure else { continue };
             if report.tag != CHECKPOINT_TAG {
-                self.partition_export.progress.failed(untag(report.tag).1, retry::classify_row_error(code));
+                self.partition_export.record_failure(untag(report.tag).1, code);
             }
 
             if failed.is_ok() {

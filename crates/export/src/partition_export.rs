@@ -1,12 +1,13 @@
 //! The Kafka export of one stream partition, shared by both delivery guarantees. It reads and encodes rows,
-//! passes them to a producer, saves the export position, and records rejected rows as dead letters.
+//! passes them to a producer, saves the export position, and handles rejected rows.
 
 use crate::{
+    at_least_once::now_ms,
     calls::{CallError, Caller, Pending, PendingRows},
     dead_letters::{self, DeadLetter},
     error::ExportError,
-    progress::Progress,
-    retry,
+    progress::{Failure, Progress},
+    retry::{self, Backoff},
     stats::PartitionExportStats,
     target::Producer,
 };
@@ -16,6 +17,7 @@ use rdkafka::{
     producer::BaseRecord,
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
+use tollgate_config::export::ExportConfig;
 use tollgate_formats::Encoder;
 use tollgate_node::calls::stream_read::SliceRange;
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
@@ -43,6 +45,11 @@ pub(crate) struct PartitionExport {
     headers: CommonHeaders,
     /// Whether the last read reached the end of the stream.
     is_at_end: bool,
+    /// The error with which the target last rejected a row.
+    rejection: Code,
+    /// The time of the next attempt, while a rejected row blocks the export.
+    retry_at_ms: Option<u64>,
+    backoff: Backoff,
     pending_save: Option<(u64, Pending<()>)>,
     value: Vec<u8>,
     key: Vec<u8>,
@@ -87,6 +94,9 @@ impl PartitionExport {
             is_registered,
             headers,
             is_at_end: false,
+            rejection: Code::InvalidRecord,
+            retry_at_ms: None,
+            backoff: Backoff::default(),
             pending_save: None,
             value: Vec::new(),
             key: Vec::new(),
@@ -173,6 +183,7 @@ impl PartitionExport {
     /// Returns whether the send window has capacity and there may be unread rows.
     pub(crate) fn wants_rows(&self, caller: &Caller) -> bool {
         self.progress.has_capacity()
+            && self.retry_at_ms.is_none_or(|at_ms| now_ms() >= at_ms)
             && (!self.is_at_end
                 || caller.node.high_watermarks.end(self.stats.stream, self.stats.partition)
                     > self.progress.next())
@@ -199,11 +210,13 @@ impl PartitionExport {
     /// delivery reports.
     pub(crate) fn send(
         &mut self,
+        export: &ExportConfig,
         caller: &Caller,
         producer: &Producer,
         index: usize,
         slice: &StreamSlice,
     ) -> Result<SendOutcome, ExportError> {
+        self.retry_at_ms = None;
         let (first, end) = self.record_bounds(slice);
         match self.progress.skip_trimmed(first) {
             Some(0) => {}
@@ -221,7 +234,7 @@ impl PartitionExport {
             let mut message = Message { time_us, value, key, has_key: false };
             message.write(&self.encoder, row);
 
-            let outcome = self.send_one(caller, producer, index, &message);
+            let outcome = self.send_one(export, caller, producer, index, &message);
             self.value = message.value;
             self.key = message.key;
             if outcome? == SendOutcome::Partial {
@@ -235,6 +248,7 @@ impl PartitionExport {
 
     fn send_one(
         &mut self,
+        export: &ExportConfig,
         caller: &Caller,
         producer: &Producer,
         index: usize,
@@ -242,8 +256,7 @@ impl PartitionExport {
     ) -> Result<SendOutcome, ExportError> {
         let offset = self.progress.next();
         if self.progress.is_poison() {
-            self.dead_letter(caller, message, "the target rejected the row")?;
-            return Ok(SendOutcome::All);
+            return self.reject(export, caller, message, &self.rejection.to_string());
         }
 
         let record = BaseRecord::with_opaque_to(&self.stats.topic, tag(index, offset))
@@ -259,11 +272,50 @@ impl PartitionExport {
             }
             Err((KafkaError::MessageProduction(Code::QueueFull), _)) => Ok(SendOutcome::Partial),
             Err((error, _)) if retry::is_too_large(&error) => {
-                self.dead_letter(caller, message, &error.to_string())?;
-                Ok(SendOutcome::All)
+                self.reject(export, caller, message, &error.to_string())
             }
             Err((error, _)) => Err(ExportError::Kafka { operation: "sending a row", error }),
         }
+    }
+
+    /// Records that a row was not delivered.
+    pub(crate) fn record_failure(&mut self, offset: u64, code: Code) {
+        let failure = retry::classify_row_error(code);
+        if failure == Failure::Permanent {
+            self.rejection = code;
+        }
+        self.progress.failed(offset, failure);
+    }
+
+    /// Returns whether the export is waiting at a rejected row.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.retry_at_ms.is_some()
+    }
+
+    /// Handles the rejection of the next row: skips it if the export allows that, or schedules a retry.
+    fn reject(
+        &mut self,
+        export: &ExportConfig,
+        caller: &Caller,
+        message: &Message,
+        reason: &str,
+    ) -> Result<SendOutcome, ExportError> {
+        if export.skip_rejected_rows {
+            self.dead_letter(caller, message, reason)?;
+            return Ok(SendOutcome::All);
+        }
+
+        let offset = self.progress.next();
+        let bytes = message.key.len() + message.value.len();
+        self.stats.record_error(&format!(
+            "row {offset} ({bytes} bytes) was rejected: {reason}; make the topic accept it (for a large row, \
+             raise the topic's max.message.bytes, and message.max.bytes in the export's properties), or set \
+             `skip_rejected_rows = true`"
+        ));
+
+        self.progress.clear_poison();
+        self.retry_at_ms = Some(now_ms() + self.backoff.failed());
+        Ok(SendOutcome::Partial)
     }
 
     /// Records the next row as a dead letter instead of sending it.

@@ -97,9 +97,14 @@ impl Progress {
             && self.window.len() < 2 * WINDOW_ROWS
     }
 
-    /// Returns whether the next row must be dead-lettered instead of sent.
+    /// Returns whether the next row was rejected even in isolation.
     pub(crate) fn is_poison(&self) -> bool {
         self.poison == Some(self.next())
+    }
+
+    /// Allows another attempt to send a rejected row.
+    pub(crate) fn clear_poison(&mut self) {
+        self.poison = None;
     }
 
     /// Records that the next row was sent.

@@ -212,7 +212,7 @@ impl Database {
         for store in stores {
             if def.is_stream() {
                 let stored = store.stream_read(id, 0, usize::MAX);
-                rows.extend(stored.map(|(_, at_us, row)| (at_us, record::decode_row(def, row))));
+                rows.extend(stored.map(|(_, at_us, row)| (at_us, record::decode_row(def, row.row()))));
             } else {
                 rows.extend(
                     ids.iter()

@@ -223,7 +223,7 @@ impl SystemUnderTest {
         let def = self.registry.catalog().table(id);
         if def.is_stream() {
             let rows = self.store.stream_read(id, 0, usize::MAX);
-            return rows.map(|(_, _, row)| record::decode_row(def, row)).collect();
+            return rows.map(|(_, _, row)| record::decode_row(def, row.row())).collect();
         }
 
         self.store.scan(id).map(|row| record::decode_row(def, row.row())).collect()

@@ -36,6 +36,7 @@ impl ReadSnapshot {
             Some(disk) => {
                 self.reader(table).memory_pages().iter().map(hash).fold(disk.digest(from), u64::wrapping_add)
             }
+            None if definition.is_stream() => self.stream(table).digest(),
             None => self.scan(table).map(|row| hash(row.row())).fold(0, u64::wrapping_add),
         }
     }
@@ -78,7 +79,7 @@ impl Store {
                 let bounds = bytes_hash(&[first.to_le_bytes(), next.to_le_bytes()].concat());
                 let rows = stream.read(first).map(|(offset, timestamp_us, row)| {
                     let position = [offset.to_le_bytes(), timestamp_us.to_le_bytes()].concat();
-                    bytes_hash(&[&position[..], &row_hash(row).to_le_bytes()].concat())
+                    bytes_hash(&[&position[..], &row_hash(row.row()).to_le_bytes()].concat())
                 });
                 rows.fold(bounds, u64::wrapping_add)
             }
@@ -112,12 +113,16 @@ impl Store {
             let tombstone_bytes = disk.map_or(0, DiskRows::allocated_bytes);
             let index_bytes = lookup_bytes + tombstone_bytes + indexes + table.totals.allocated_bytes();
             let reusable_bytes = self.reusable_bytes(id);
+            let (disk_rows, disk_bytes) = match &table.body {
+                Body::Stream(stream) => stream.disk().map_or((0, 0), |disk| disk.size(stream.bounds().0)),
+                _ => disk.map_or((0, 0), |disk| (disk.estimated_count(), disk.image_bytes())),
+            };
 
             TableMemory {
                 table: id as TableId,
                 rows,
-                disk_rows: disk.map_or(0, DiskRows::estimated_count),
-                disk_bytes: disk.map_or(0, DiskRows::image_bytes),
+                disk_rows,
+                disk_bytes,
                 row_bytes,
                 tail_bytes,
                 index_bytes,

@@ -175,7 +175,10 @@ impl Store {
 
     /// Returns the approximate uncompressed size of the disk rows that have expired since the last flush.
     pub fn expired_bytes(&self) -> u64 {
-        self.tables.iter().filter_map(|table| Some(table.disk.as_ref()?.expired_bytes())).sum()
+        let tables = self.tables.iter().filter_map(|table| Some(table.disk.as_ref()?.expired_bytes()));
+        let streams =
+            self.streams().filter_map(|stream| Some(stream.disk()?.trimmed_bytes(stream.bounds().0)));
+        tables.chain(streams).sum()
     }
 
     pub(crate) fn ttl_column(&self, table: TableId) -> Option<KeyColumn> {

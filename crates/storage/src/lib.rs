@@ -85,7 +85,7 @@ pub use preparation::Preparation;
 pub use read_snapshot::ReadSnapshot;
 pub use shared::SharedRows;
 pub use slices::{HistorySlice, SliceCursor};
-pub use stream::StreamSlice;
+pub use stream::{PendingSlice, StreamSlice};
 pub use summary_window::{NoSummary, Summary, set_summary_capacity};
 pub use tier::History;
 pub use timeline::{EdgeTotals, Timeline};

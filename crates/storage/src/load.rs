@@ -7,7 +7,7 @@ use crate::{
     shape::{Shape, ShapeKind},
     stream::{OFFSET_MAX, StreamRows},
     table::Body,
-    tier::{DiskRows, DiskTable, SegmentCache, Trees, can_tier},
+    tier::{DiskRows, DiskStream, DiskTable, SegmentCache, Trees, can_tier},
     view::View,
 };
 use std::sync::Arc;
@@ -86,6 +86,7 @@ impl Loader {
             (ROWS, ShapeKind::Keyed | ShapeKind::Heap) => self.rows(table, shape, rest),
             (ROWS, ShapeKind::History) => self.history(table, shape, rest),
             (DISK, _) if can_tier(&self.store.catalog, table) => self.disk_rows(table, rest),
+            (DISK, ShapeKind::Stream) => self.disk_stream(table, shape, rest),
             (STREAM, ShapeKind::Stream) => self.stream(table, shape, rest),
             (VIEW_ROWS, ShapeKind::View) => self.view_rows(table, shape, rest),
             (VIEW_VALUES, ShapeKind::View) => self.view_values(table, rest),
@@ -136,6 +137,17 @@ impl Loader {
             self.disk.as_ref().ok_or_else(|| format!("the data files of table {table} are missing"))?;
         let rows = DiskTable::open(table, self.store.catalog.table(table), bytes, disk)?;
         self.store.table_mut(table).disk = Some(DiskRows::new(Arc::new(rows)));
+        Ok(())
+    }
+
+    fn disk_stream(&mut self, table: TableId, shape: &Shape, bytes: &[u8]) -> Result<(), String> {
+        let has_begun = std::mem::replace(&mut self.begun_streams[usize::from(table)], true);
+        let disk = self.disk.as_ref().and_then(|(trees, _)| DiskStream::open(table, shape, bytes, trees));
+        let Some(disk) = disk.filter(|disk| !has_begun && disk.offsets.end <= OFFSET_MAX) else {
+            return Err(format!("the disk metadata of stream {table} is malformed or lacks its data files"));
+        };
+
+        *self.store.table_mut(table).stream_mut() = StreamRows::open(shape.layout.fixed_width, disk);
         Ok(())
     }
 

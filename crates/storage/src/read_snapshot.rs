@@ -14,10 +14,7 @@ use crate::{
     view_plan::ViewPlan,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use tollgate_schema::{
-    catalog::{Catalog, TableId},
-    row::RowRef,
-};
+use tollgate_schema::catalog::{Catalog, TableId};
 
 /// A point-in-time snapshot of a partition.
 #[derive(Debug)]
@@ -136,7 +133,7 @@ impl ReadSnapshot {
             Contents::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Contents::Rows(pages) => Box::new(pages.iter().map(|(_, row)| RowCow::Stored(row))),
             Contents::History(history) => Box::new(history.keys().flatten().map(RowCow::Stored)),
-            Contents::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| RowCow::Stored(row))),
+            Contents::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| row)),
             Contents::View { plan, rows, .. } => Box::new(visible_rows(plan, rows).map(RowCow::Stored)),
             Contents::Runs(plan) => {
                 let Contents::History(history) = &self.tables[usize::from(plan.source)] else {
@@ -167,11 +164,11 @@ impl ReadSnapshot {
         stream: TableId,
         from_offset: u64,
         max_rows: usize,
-    ) -> impl Iterator<Item = (u64, i64, RowRef<'_>)> {
+    ) -> impl Iterator<Item = (u64, i64, RowCow<'_>)> {
         self.stream(stream).read(from_offset).take(max_rows)
     }
 
-    fn stream(&self, stream: TableId) -> &StreamRows {
+    pub(crate) fn stream(&self, stream: TableId) -> &StreamRows {
         match &self.tables[usize::from(stream)] {
             Contents::Stream(stream) => stream,
             _ => panic!("{} is not a stream", self.catalog.table(stream).name),

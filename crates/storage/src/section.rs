@@ -181,7 +181,7 @@ impl ReadSnapshot {
                     section.close_if_nonempty()?;
                     history.count()
                 }
-                Contents::Stream(_) => self.write_stream(id as TableId, sink)?,
+                Contents::Stream(_) => self.write_stream(id as TableId, flush, sink)?,
                 Contents::View { .. } => {
                     self.write_view(id as TableId, flush, sink)?;
                     0
@@ -195,8 +195,15 @@ impl ReadSnapshot {
         sink(END, &end)
     }
 
-    fn write_stream<E>(&self, id: TableId, sink: Sink<'_, E>) -> Result<u64, E> {
+    fn write_stream<E>(&self, id: TableId, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<u64, E> {
         let (first, next) = self.stream_bounds(id);
+        let mut from = first;
+        let flushed = flush.and_then(|flush| flush.streams.iter().find(|stream| stream.id == id));
+        if let Some(disk) = flushed.and_then(|stream| stream.disk.as_ref()) {
+            sink(DISK, &disk.section(id))?;
+            from = disk.offsets.end;
+        }
+
         let mut bytes = Vec::with_capacity(SECTION_BYTES + SECTION_BYTES / 4);
         let begin = |bytes: &mut Vec<u8>, offset: u64| {
             bytes.clear();
@@ -204,8 +211,9 @@ impl ReadSnapshot {
             bytes.extend_from_slice(&offset.to_le_bytes());
         };
 
-        begin(&mut bytes, first);
-        for (offset, timestamp_us, row) in self.stream_read(id, first, usize::MAX) {
+        begin(&mut bytes, from);
+        for (offset, timestamp_us, row) in self.stream_read(id, from, usize::MAX) {
+            let row = row.row();
             if bytes.len() >= SECTION_BYTES {
                 sink(STREAM, &bytes)?;
                 begin(&mut bytes, offset);

@@ -1,7 +1,13 @@
 //! Stream storage. Rows have consecutive offsets, are appended at the end, and are trimmed from the front.
-//! They are stored in copy-on-write chunks.
+//! They are stored in copy-on-write chunks, until a flush moves them to a [`DiskStream`].
 
-use crate::cow::{CowPages, Page};
+use crate::{
+    RowCow,
+    cow::{CowPages, Page},
+    digest::row_hash,
+    tier::{DiskError, DiskStream},
+};
+use std::{ops::Range, sync::Arc};
 use tollgate_schema::row::RowRef;
 
 /// Rows per chunk.
@@ -11,6 +17,9 @@ const CHUNK_ROWS: u64 = 64;
 pub(crate) const OFFSET_MAX: u64 = i64::MAX as u64;
 
 const TIMESTAMP_BYTES: usize = 8;
+
+/// The size at which a slice of disk rows ends. Unlike other slices, it needs memory of its own.
+const DISK_SLICE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 struct Chunk {
@@ -51,9 +60,55 @@ pub struct StreamSlice {
     bounds: (u64, u64),
     from: u64,
     to: u64,
+    loaded_bytes: usize,
+}
+
+/// A [`StreamSlice`] whose rows may still have to be read from disk.
+#[derive(Debug)]
+pub struct PendingSlice {
+    slice: StreamSlice,
+    /// The stream to read and the size limit, if the slice starts on disk.
+    unread: Option<(StreamRows, usize)>,
+}
+
+impl PendingSlice {
+    /// Returns whether [`PendingSlice::load`] blocks on the disk.
+    pub fn is_on_disk(&self) -> bool {
+        self.unread.is_some()
+    }
+
+    /// Returns the slice. One that starts on disk ends after about 1 MiB, even if more was requested.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rows on disk cannot be read.
+    pub fn load(self) -> Result<StreamSlice, DiskError> {
+        let Some((stream, bytes)) = self.unread else { return Ok(self.slice) };
+        let StreamSlice { fixed_width, bounds, from, .. } = self.slice;
+
+        let mut copy = StreamRows::new(fixed_width, from);
+        let mut loaded_bytes = 0;
+        DiskError::catch(|| {
+            for (_, timestamp_us, row) in stream.read(from).take((bounds.1 - from) as usize) {
+                let row = row.row();
+                copy.append(row, timestamp_us);
+                loaded_bytes += TIMESTAMP_BYTES + row.fixed.len() + row.tail.len();
+                if loaded_bytes >= bytes.min(DISK_SLICE_BYTES) {
+                    break;
+                }
+            }
+        })?;
+
+        Ok(StreamSlice { bounds, loaded_bytes, ..copy.slice(from, u64::MAX, usize::MAX).slice })
+    }
 }
 
 impl StreamSlice {
+    /// Returns the size of the rows if the slice was loaded from disk, and otherwise 0.
+    pub fn loaded_bytes(&self) -> usize {
+        self.loaded_bytes
+    }
+
     /// Returns the stream's first offset and the requested end offset, clamped to the stream's range.
     pub fn bounds(&self) -> (u64, u64) {
         self.bounds
@@ -82,8 +137,10 @@ pub(crate) struct StreamRows {
     fixed_width: usize,
     /// The first offset that readers see.
     first: u64,
-    /// The first offset that has not been freed.
+    /// The first offset in `chunks` that has not been freed.
     retained_from: u64,
+    /// The rows before `retained_from`, some or all of which may have been trimmed.
+    disk: Option<Arc<DiskStream>>,
     next: u64,
 }
 
@@ -91,7 +148,49 @@ impl StreamRows {
     pub(crate) fn new(fixed_width: usize, first: u64) -> StreamRows {
         let chunks = CowPages::default();
         let base_chunk = first / CHUNK_ROWS;
-        StreamRows { chunks, base_chunk, fixed_width, first, retained_from: first, next: first }
+        StreamRows { chunks, base_chunk, fixed_width, first, retained_from: first, disk: None, next: first }
+    }
+
+    /// Creates a stream that consists of rows on disk.
+    pub(crate) fn open(fixed_width: usize, disk: DiskStream) -> StreamRows {
+        let Range { start, end } = disk.offsets;
+        StreamRows { first: start, disk: Some(Arc::new(disk)), ..StreamRows::new(fixed_width, end) }
+    }
+
+    pub(crate) fn disk(&self) -> Option<&DiskStream> {
+        self.disk.as_deref()
+    }
+
+    /// Returns the same stream with the disk rows of a flush, and with only the later rows in memory.
+    pub(crate) fn with_disk(&self, disk: Option<Arc<DiskStream>>) -> StreamRows {
+        let end = disk.as_ref().map_or(0, |disk| disk.offsets.end);
+        if end <= self.retained_from {
+            return StreamRows { disk, ..self.freeze() };
+        }
+
+        // Sharing the chunks would retain the flushed rows of the first one, which can be large.
+        assert!(end <= self.next, "flushed rows were rolled back");
+        let mut later = StreamRows::new(self.fixed_width, end);
+        for (timestamp_us, row) in (end..self.next).map(|offset| self.get(offset)) {
+            later.append(row, timestamp_us);
+        }
+
+        StreamRows { first: self.first, disk, ..later }
+    }
+
+    /// Returns the offsets that a flush can move. The last row stays, because the next append may read it.
+    pub(crate) fn movable(&self) -> Range<u64> {
+        self.first.max(self.retained_from)..self.next.saturating_sub(1)
+    }
+
+    pub(crate) fn movable_bytes(&self) -> u64 {
+        if self.movable().is_empty() { 0 } else { self.allocated_bytes() }
+    }
+
+    /// Returns the sum of the row hashes.
+    pub(crate) fn digest(&self) -> u64 {
+        let on_disk = self.disk().map_or(0, |disk| disk.digest(self.first));
+        self.read(self.retained_from).map(|(.., row)| row_hash(row.row())).fold(on_disk, u64::wrapping_add)
     }
 
     #[inline]
@@ -101,7 +200,7 @@ impl StreamRows {
     }
 
     pub(crate) fn freeze(&self) -> StreamRows {
-        StreamRows { chunks: self.chunks.freeze(), ..*self }
+        StreamRows { chunks: self.chunks.freeze(), disk: self.disk.clone(), ..*self }
     }
 
     pub(crate) fn bounds(&self) -> (u64, u64) {
@@ -143,7 +242,7 @@ impl StreamRows {
 
     /// Removes the last row, undoing an append.
     pub(crate) fn pop(&mut self) {
-        assert!(self.next > self.first, "the stream is empty");
+        assert!(self.next > self.first.max(self.retained_from), "the stream has no row in memory");
         self.next -= 1;
 
         let number = self.page_of(self.next);
@@ -156,14 +255,15 @@ impl StreamRows {
     }
 
     /// Returns about `bytes` bytes of the rows in `from..before`, and at least one row if any is available.
-    pub(crate) fn slice(&self, from: u64, before: u64, bytes: usize) -> StreamSlice {
+    pub(crate) fn slice(&self, from: u64, before: u64, bytes: usize) -> PendingSlice {
         let from = from.max(self.first);
         let before = before.clamp(self.first, self.next);
+        let unread = (from < before.min(self.retained_from)).then(|| (self.freeze(), bytes));
         let mut chunks = Vec::new();
         let mut taken = 0;
         let mut to = from;
 
-        while to < before && (taken < bytes || to == from) {
+        while unread.is_none() && to < before && (taken < bytes || to == from) {
             let chunk = self.chunks.share(self.page_of(to));
             let end = before.min((to / CHUNK_ROWS + 1) * CHUNK_ROWS);
 
@@ -181,21 +281,27 @@ impl StreamRows {
             chunks.push(chunk);
         }
 
-        StreamSlice { chunks, fixed_width: self.fixed_width, bounds: (self.first, before), from, to }
+        let bounds = (self.first, before);
+        let slice = StreamSlice { chunks, fixed_width: self.fixed_width, bounds, from, to, loaded_bytes: 0 };
+        PendingSlice { slice, unread }
     }
 
-    /// Returns the timestamp in microseconds and the row at `offset`, which must exist.
-    fn get(&self, offset: u64) -> (i64, RowRef<'_>) {
-        debug_assert!((self.first..self.next).contains(&offset), "offset {offset} is not visible");
+    /// Returns the timestamp in microseconds and the row at `offset`, which must be in memory.
+    pub(crate) fn get(&self, offset: u64) -> (i64, RowRef<'_>) {
+        debug_assert!((self.retained_from..self.next).contains(&offset), "offset {offset} is not in memory");
         self.chunks.page(self.page_of(offset)).row(offset % CHUNK_ROWS, self.fixed_width)
     }
 
     /// Iterates over the rows starting at offset `from`.
-    pub(crate) fn read(&self, from: u64) -> impl Iterator<Item = (u64, i64, RowRef<'_>)> {
-        (from.max(self.first)..self.next).map(|offset| {
+    pub(crate) fn read(&self, from: u64) -> impl Iterator<Item = (u64, i64, RowCow<'_>)> {
+        let from = from.max(self.first);
+        let on_disk = self.disk().into_iter().flat_map(move |disk| disk.read(from));
+        let in_memory = (from.max(self.retained_from)..self.next).map(|offset| {
             let (timestamp_us, row) = self.get(offset);
-            (offset, timestamp_us, row)
-        })
+            (offset, timestamp_us, RowCow::Stored(row))
+        });
+
+        on_disk.map(|entry| (entry.offset, entry.timestamp_us, RowCow::Computed(entry.row))).chain(in_memory)
     }
 
     pub(crate) fn last(&self) -> Option<RowRef<'_>> {
@@ -205,10 +311,9 @@ impl StreamRows {
     /// Sets the first visible offset. Hidden rows can be restored until [`StreamRows::free_before`] frees
     /// them.
     pub(crate) fn set_first(&mut self, first: u64) {
-        assert!(
-            (self.retained_from..=self.next).contains(&first),
-            "offset {first} is outside the retained range"
-        );
+        let adjacent = self.disk().filter(|disk| disk.offsets.end == self.retained_from);
+        let oldest = adjacent.map_or(self.retained_from, |disk| disk.offsets.start);
+        assert!((oldest..=self.next).contains(&first), "offset {first} is outside the retained range");
         self.first = first;
     }
 
@@ -247,7 +352,7 @@ mod tests {
         for byte in 0..200 {
             end = append(&mut stream, byte) + 1;
         }
-        let slice = stream.slice(0, end - 1, usize::MAX);
+        let slice = stream.slice(0, end - 1, usize::MAX).slice;
 
         // Replace the last row, trim the front and append more rows.
         stream.pop();
@@ -266,8 +371,11 @@ mod tests {
             assert_eq!((found.fixed, found.tail), (&row(byte)[..], &[byte][..]));
         }
 
-        assert_eq!(stream.slice(0, u64::MAX, 0).rows().map(|(offset, ..)| offset).collect::<Vec<_>>(), [150]);
-        assert_eq!(stream.slice(u64::MAX, u64::MAX, 9).rows().len(), 0);
+        assert_eq!(
+            stream.slice(0, u64::MAX, 0).slice.rows().map(|(offset, ..)| offset).collect::<Vec<_>>(),
+            [150]
+        );
+        assert_eq!(stream.slice(u64::MAX, u64::MAX, 9).slice.rows().len(), 0);
     }
 
     #[test]

@@ -159,7 +159,7 @@ fn read(tx: &mut Tx<'_>, AuditRead { from, limit }: AuditRead) -> Result<Vec<Aud
     let (first, next) = tx.store().stream_bounds(stream);
     let from = from.unwrap_or(next.saturating_sub(limit)).clamp(first, next);
     let rows = tx.store().stream_read(stream, from, limit as usize).map(|(serial, _, row)| {
-        let row = TollgateAuditRef::from(row);
+        let row = TollgateAuditRef::from(row.row());
         let event = AuditEvent {
             at_us: row.at_us(),
             kind: row.kind().into(),

@@ -24,7 +24,7 @@ use tollgate_schema::{
     row::RowRef,
     types::{Type, VARCHAR_DEFAULT},
 };
-use tollgate_storage::{Store, typed::Access};
+use tollgate_storage::{RowCow, Store, typed::Access};
 
 /// The maximum number of rows that one `@StreamRead` call returns.
 pub const STREAM_READ_ROWS_MAX: usize = 10_000;
@@ -198,7 +198,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
 pub fn write_page<'a>(
     stream: &TableDef,
     (first, next): (u64, u64),
-    rows: impl Iterator<Item = (u64, i64, RowRef<'a>)>,
+    rows: impl Iterator<Item = (u64, i64, RowCow<'a>)>,
     results: &mut Results<'_>,
 ) {
     results.one_row(&bounds_header(&[]), |row| put_bounds(row, first, next));
@@ -209,7 +209,7 @@ pub fn write_page<'a>(
         for (offset, timestamp_us, row) in rows.take(STREAM_READ_ROWS_MAX) {
             table.row(|cells| {
                 cells.put_i64(offset as i64).put_timestamp(timestamp_us);
-                put_row(cells, stream, row);
+                put_row(cells, stream, row.row());
             });
             if table.len() >= STREAM_READ_BYTES_MAX {
                 break;

@@ -142,7 +142,8 @@ fn default_now_uses_transaction_time() {
     tx.numbers().append(Numbers::default()).unwrap();
     tx.numbers().append(Numbers { made: None, ..Numbers::default() }).unwrap();
 
-    let made = tx.0.stream_read(Numbers::ID, 0, 9).map(|(_, _, row)| every::NumbersRef::from(row).made());
+    let made =
+        tx.0.stream_read(Numbers::ID, 0, 9).map(|(_, _, row)| every::NumbersRef::from(row.row()).made());
     assert_eq!(made.collect::<Vec<_>>(), [Some(NOW_US), None]);
     assert_eq!(tx.read().days().get("", 0, |day| day.total()), Some(Decimal::ZERO));
 }

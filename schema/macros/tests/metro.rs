@@ -103,8 +103,8 @@ fn procedure_reads_and_writes_multiple_tables() {
     let stream = tx.tables[usize::from(CardAlertExport::ID)];
     let alerts: Vec<_> = tx.store.stream_read(stream, 0, 10).collect();
     assert_eq!(alerts.len(), 2);
-    let (offset, timestamp_us, row) = alerts[1];
-    let alert = metro::CardAlertExportRef::from(row);
+    let (offset, timestamp_us, ref row) = alerts[1];
+    let alert = metro::CardAlertExportRef::from(row.row());
     assert_eq!((offset, timestamp_us), (1, 77));
     assert_eq!(
         (alert.station_name(), alert.alert_message(), alert.notify()),

@@ -233,7 +233,8 @@ fn check_oversized_rows(mode: &str) {
     broker.create_topic("fraud", i32::from(PARTITIONS), &[("max.message.bytes", "1500")]);
     let export = format!(
         "[[export]]\nname = \"test\"\nbrokers = \"{}\"\nstreams = [\"fraud\"]\nmode = \"{mode}\"\n\
-         format = \"json\"\ntopics = {{ FRAUD = \"fraud\" }}\nproperties = {{ \"batch.size\" = \"1000\" }}\n",
+         format = \"json\"\ntopics = {{ FRAUD = \"fraud\" }}\nproperties = {{ \"batch.size\" = \"1000\" }}\n\
+         skip_rejected_rows = true\n",
         broker.address
     );
 

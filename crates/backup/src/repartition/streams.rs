@@ -148,6 +148,7 @@ impl Mover<'_> {
                 next.push(Reverse((*next_us, source)));
             }
 
+            let row = row.row();
             let target = target_of(self.ring, table, source, row);
             let offset = self.targets[target].load_stream_row(id, row, at_us);
             let offset = offset.map_err(|error| anyhow!(error.message(self.catalog)))?;
@@ -160,6 +161,8 @@ impl Mover<'_> {
                 }
             }
 
+            self.buffered[target] += size_of_val(&at_us) + row.fixed.len() + row.tail.len();
+            self.commit(target)?;
             self.progress.add(1);
         }
 

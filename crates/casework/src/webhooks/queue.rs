@@ -23,10 +23,10 @@ use utoipa::ToSchema;
 const FIRST_DELAY_US: i64 = 2_000_000;
 /// The longest delay between two attempts, including one that `Retry-After` requests.
 pub const DELAY_MAX_US: i64 = 3_600_000_000;
-/// The time after its first attempt at which the automatic retries of a message end.
+/// The time after its first attempt at which the automatic retries of a message end, unless the endpoint has
+/// accepted no other message since.
 pub(super) const RETRY_PERIOD_US: i64 = 72 * DELAY_MAX_US;
-/// The number of retrying messages at which new ones wait in their streams. It also limits the growth of the
-/// failed messages, which are never dropped, to this many per [`RETRY_PERIOD_US`].
+/// The number of retrying messages at which new ones wait in their streams, which can move to disk.
 pub(super) const QUEUE_MAX: usize = if cfg!(test) { 20 } else { 5_000 };
 /// The maximum number of queued messages in one state that a transaction reschedules or deletes.
 pub(super) const STEP_ROWS: usize = if cfg!(test) { 8 } else { 256 };
@@ -196,7 +196,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
         && let (event, partition, ref mut rows) = unread[oldest]
         && let Some((offset, at_us, row)) = rows.next()
     {
-        let (id, body) = event.render(at_us, row);
+        let (id, body) = event.render(at_us, row.row());
         messages.push(Outgoing { id, body, source: Some(Source { event, partition, offset }) });
     }
 
@@ -242,7 +242,7 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
             continue;
         };
 
-        enqueue(tx, &webhook.name, &message, &error)?;
+        enqueue(tx, &webhook, &message, &error)?;
         if error.status == Some(410) && webhook.url == call.webhook.url {
             webhook.disabled_reason = Some("the endpoint responded with 410 Gone".to_string());
         }
@@ -257,7 +257,13 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
 }
 
 /// Schedules the next attempt for a message, or marks it as failed.
-fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &AttemptError) -> Result<(), Abort> {
+fn enqueue(
+    tx: &mut MultiTx<'_>,
+    webhook: &Webhook,
+    message: &Outgoing,
+    error: &AttemptError,
+) -> Result<(), Abort> {
+    let name = webhook.name.as_str();
     let now_us = tx.now_us();
     let mut tx = tx.partition(0);
     let (first_attempt, attempts) = match tx.read().tollgate_deliveries().get(name, &message.id) {
@@ -267,8 +273,10 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
         None => (now_us, 1),
     };
 
+    // A failed message frees a slot, so failing during an outage would move the backlog into this table.
+    let is_outage = webhook.last_success_us.is_none_or(|success_us| success_us < first_attempt);
     let random = FxBuildHasher.hash_one((&message.id, attempts));
-    let (state, delay_us) = if now_us - first_attempt < RETRY_PERIOD_US {
+    let (state, delay_us) = if is_outage || now_us - first_attempt < RETRY_PERIOD_US {
         (DeliveryState::Retrying, backoff_us(attempts, random).max(error.retry_after_us))
     } else {
         (DeliveryState::Failed, 0)

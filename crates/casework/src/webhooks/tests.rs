@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use tollgate_procedures::builtin;
 use tollgate_rules::runtime::notifications::RETENTION_US;
 use tollgate_schema::{ring::Ring, value::Value};
-use tollgate_storage::dynamic;
+use tollgate_storage::{
+    dynamic,
+    tier::{FlushOptions, MemoryDisk, SegmentCache},
+};
 
 struct World {
     stores: [Store; 2],
@@ -96,7 +99,7 @@ fn rejected_messages_do_not_block_others_and_can_be_retried_after_failing() {
     world.publish(30);
     assert_eq!(world.drain(0, endpoint), [20, 0, 10, 0, 0]);
     assert_eq!(world.drain(RETRY_PERIOD_US, endpoint), [20, 0, 0, 10, 0]);
-    assert_eq!(world.drain(DELAY_MAX_US, |_| 200), [20, 0, 0, 10, 0]);
+    assert_eq!(world.drain(RETENTION_US, |_| 200), [20, 0, 0, 10, 0]);
 
     let call = WebhookRetry { name: "w".into(), at_us: world.now_us };
     assert_eq!([(); 3].map(|()| world.run(retry, call.clone())), [8, 2, 0]);
@@ -110,12 +113,17 @@ fn dead_endpoint_loses_only_trimmed_rows_and_counts_them() {
     assert_eq!(world.drain(0, |_| 503), [0, 50, 20, 0, 0]);
 
     let stream = EventType::FindingCreated.table(&world.stores[0]);
+    for store in &mut world.stores {
+        let options = FlushOptions { tables: &[stream].into(), bytes_min: 0, cache: &SegmentCache::new(0) };
+        store.install(store.freeze().flush(options, &mut MemoryDisk::default()).unwrap());
+        assert_eq!(store.memory()[usize::from(stream)].disk_rows, 34);
+    }
+
     world.stores[0].trim_stream(stream, 15);
     assert_eq!(world.drain(0, |_| 503), [0, 45, 20, 0, 5]);
-    assert_eq!(world.drain(RETRY_PERIOD_US, |_| 503), [0, 25, 20, 20, 5]);
-    assert_eq!(world.drain(RETRY_PERIOD_US, |_| 503), [0, 5, 20, 40, 5]);
-    assert_eq!(world.drain(DELAY_MAX_US, |_| 200), [25, 0, 0, 40, 5]);
-    assert_eq!(world.drain(RETENTION_US, |_| 200), [25, 0, 0, 40, 5]);
+    assert_eq!(world.drain(RETRY_PERIOD_US, |_| 503), [0, 45, 20, 0, 5]);
+    assert_eq!(world.drain(RETRY_PERIOD_US, |_| 404), [0, 45, 20, 0, 5]);
+    assert_eq!(world.drain(DELAY_MAX_US, |_| 200), [65, 0, 0, 0, 5]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tollgate_config::export::ExportConfig;
 use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns};
 use tollgate_node::calls::stream_read::SliceRange;
 use tollgate_procedures::builtin::exports::{ExportClaim, ExportCommit, FileClaim};
-use tollgate_schema::value::Value;
+use tollgate_schema::{timestamp::MICROS_PER_DAY, value::Value};
 use tollgate_storage::StreamSlice;
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -116,7 +116,7 @@ impl PartitionFiles {
 
                     let rows = slice.rows().map(|(offset, time_us, _)| (offset, time_us));
                     match next_file(rows, slice.bounds().1, clock::wall_us(), export.every_us()) {
-                        Some(wanted) => progress.on_rows(wanted),
+                        Some(wanted) => progress.on_rows(self.extend(export, caller, wanted, &slice)?),
                         None => break false,
                     }
                 }
@@ -153,6 +153,29 @@ impl PartitionFiles {
 
         self.progress = Some(progress);
         Ok(is_written)
+    }
+
+    /// Extends the claim for `first` to a full file. Rows on disk arrive in slices that are much smaller.
+    fn extend(
+        &self,
+        export: &ExportConfig,
+        caller: &Caller,
+        mut claim: FileClaim,
+        first: &StreamSlice,
+    ) -> Result<FileClaim> {
+        let day = claim.time_us.div_euclid(MICROS_PER_DAY);
+        let mut bytes = first.loaded_bytes();
+
+        while (1..export.file_bytes as usize).contains(&bytes) {
+            let slice = self.read(export, caller, claim.to as u64)?;
+            let rows = slice.rows().take_while(|(_, time_us, _)| time_us.div_euclid(MICROS_PER_DAY) == day);
+            let Some((last, ..)) = rows.last().filter(|_| slice.loaded_bytes() > 0) else { break };
+
+            claim.to = last as i64 + 1;
+            bytes += slice.loaded_bytes();
+        }
+
+        Ok(claim)
     }
 
     /// Records the export position. If the position has jumped over rows that were trimmed before being

@@ -39,8 +39,8 @@ impl CallError {
     pub fn is_temporary(&self) -> bool {
         match self {
             CallError::Refused(error) => {
-                use AdmissionError::{Busy, NoLeader, Stopping, WritesRefused};
-                matches!(error, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
+                use AdmissionError::{Busy, NoLeader, Stopping, Unreadable, WritesRefused};
+                matches!(error, WritesRefused(_) | NoLeader(_) | Unreadable(_) | Busy | Stopping)
             }
             CallError::Failed(failure) => {
                 matches!(

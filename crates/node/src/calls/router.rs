@@ -57,6 +57,8 @@ pub enum AdmissionError {
     WritesRefused(String),
     #[error("partition {0} has no leader on this node; please try again")]
     NoLeader(PartitionId),
+    #[error("cannot read the stream: {0}")]
+    Unreadable(tollgate_storage::tier::DiskError),
     #[error("the server is busy; please try again")]
     Busy,
     #[error("the server is shutting down")]

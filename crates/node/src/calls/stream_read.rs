@@ -1,5 +1,5 @@
 //! Reads committed stream rows without a transaction. The reader receives a slice that shares the partition's
-//! memory, and can process it on any thread for as long as it needs.
+//! memory, and can process it on any thread for as long as it needs. Rows on disk are read without a lock.
 
 use super::router::AdmissionError;
 use crate::runtime::{
@@ -9,7 +9,7 @@ use crate::runtime::{
 use tokio::sync::oneshot;
 use tollgate_engine::{call::PartitionId, engine::Visit};
 use tollgate_schema::catalog::TableId;
-use tollgate_storage::StreamSlice;
+use tollgate_storage::{PendingSlice, StreamSlice};
 
 /// A requested range of stream rows.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ pub struct SliceRange {
 pub struct Pending {
     partition: PartitionId,
     /// Receives `None` if this node does not lead the partition or the stream was dropped.
-    slice: oneshot::Receiver<Option<StreamSlice>>,
+    slice: oneshot::Receiver<Option<PendingSlice>>,
 }
 
 /// Requests a range of rows. `run_on` selects the thread that fetches them from the partition.
@@ -59,7 +59,14 @@ pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<
 impl Pending {
     pub async fn slice(self) -> Result<StreamSlice, AdmissionError> {
         let slice = self.slice.await.map_err(|_| AdmissionError::Stopping)?;
-        slice.ok_or(AdmissionError::NoLeader(self.partition))
+        let slice = slice.ok_or(AdmissionError::NoLeader(self.partition))?;
+
+        let loaded = if slice.is_on_disk() {
+            tokio::task::spawn_blocking(|| slice.load()).await.map_err(|_| AdmissionError::Stopping)?
+        } else {
+            slice.load()
+        };
+        loaded.map_err(AdmissionError::Unreadable)
     }
 }
 

@@ -92,6 +92,7 @@ impl From<&AdmissionError> for SystemError {
             | AdmissionError::NoSuchPartition(_) => Status::GracefulFailure,
             AdmissionError::WritesRefused(_)
             | AdmissionError::NoLeader(_)
+            | AdmissionError::Unreadable(_)
             | AdmissionError::Busy
             | AdmissionError::Stopping => Status::ServerUnavailable,
         };

@@ -52,6 +52,8 @@ pub struct DiskTier {
     trees: Mutex<BTreeMap<PartitionId, Trees>>,
     /// The arguments of the last call to [`DiskTier::select`].
     selection: Mutex<Option<(BTreeSet<TableId>, u64)>>,
+    /// Whether snapshots also move the rows of all streams, because those use too much memory.
+    pub(super) moves_streams: AtomicBool,
     /// Partitions that may have unreferenced files.
     pub(super) uncollected: Mutex<BTreeSet<u32>>,
     /// Unreferenced files that were in use at the last collection, by partition and ID.
@@ -109,6 +111,7 @@ impl DiskTier {
             is_stopping: false.into(),
             trees: Mutex::default(),
             selection: Mutex::default(),
+            moves_streams: false.into(),
             uncollected: Mutex::default(),
             leased: Mutex::default(),
             incoming: Mutex::default(),
@@ -184,6 +187,16 @@ impl DiskTier {
         rows: &ReadSnapshot,
         throttle: &mut WriteThrottle<'_>,
     ) -> Result<Option<Flush>> {
+        self.flush_with(partition, rows, self.moves_streams.load(Relaxed), throttle)
+    }
+
+    fn flush_with(
+        &self,
+        partition: PartitionId,
+        rows: &ReadSnapshot,
+        moves_streams: bool,
+        throttle: &mut WriteThrottle<'_>,
+    ) -> Result<Option<Flush>> {
         let catalog = rows.catalog();
         let selection = self.selection.lock().clone();
         let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
@@ -191,6 +204,9 @@ impl DiskTier {
         });
         // The selection may come from a newer catalog than this read snapshot has.
         tables.retain(|&id| usize::from(id) < catalog.tables.len());
+        if moves_streams {
+            tables.extend((0..catalog.tables.len() as TableId).filter(|id| catalog.table(*id).is_stream()));
+        }
 
         let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
         // Even without a flush, the new snapshot displaces an old one whose files may become garbage. An
@@ -211,7 +227,7 @@ impl DiskTier {
     /// Moves rows to disk without writing a snapshot, for recovery and offline tools. The store must have no
     /// uncommitted writes.
     pub fn spill(&self, partition: PartitionId, store: &mut Store) -> Result<()> {
-        let flush = self.flush(partition, &store.freeze(), &mut |_| self.require_disk_space())?;
+        let flush = self.flush_with(partition, &store.freeze(), true, &mut |_| self.require_disk_space())?;
         let Some(flush) = flush else { return Ok(()) };
         let trees = flush.trees();
         store.install(flush);

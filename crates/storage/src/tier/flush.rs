@@ -11,6 +11,7 @@ use super::{
     format::{Metadata, Position},
     reader::Heads,
     segment::Segment,
+    stream::FlushedStream,
     table_writer::{TableWriter, empty_tree},
     tombstones::Tombstones,
 };
@@ -32,6 +33,9 @@ use tollgate_schema::{
 #[derive(Clone, Copy, Debug)]
 pub struct FlushOptions<'a> {
     /// The tables to move to disk. Those with an [obstacle](super::obstacle) are ignored.
+    ///
+    /// The rows of a stream move only in the flushes that list it here. A snapshot must be committed if it
+    /// has such a stream, or one with disk rows.
     pub tables: &'a BTreeSet<TableId>,
     /// The total size of its rows at which a table is first moved to disk.
     pub bytes_min: u64,
@@ -43,6 +47,7 @@ pub struct FlushOptions<'a> {
 pub struct Flush {
     pub rows_written: u64,
     pub(crate) tables: Vec<FlushedTable>,
+    pub(crate) streams: Vec<FlushedStream>,
 }
 
 /// One table's disk rows after a flush, and the state that was flushed.
@@ -67,6 +72,10 @@ impl Flush {
             );
         }
 
+        for stream in &self.streams {
+            trees.extend(stream.disk.as_ref().map(|disk| ((stream.id, 0), disk.tree.clone())));
+        }
+
         trees
     }
 
@@ -76,9 +85,10 @@ impl Flush {
 }
 
 impl ReadSnapshot {
-    /// Returns whether any table has disk rows or is due to move to disk.
+    /// Returns whether any table or stream has disk rows or is due to move to disk.
     pub fn needs_flush(&self, options: FlushOptions<'_>) -> bool {
         (0..self.tables.len() as TableId).any(|table| self.is_flushed(table, options))
+            || !self.streams_to_flush(options).is_empty()
     }
 
     fn is_flushed(&self, table: TableId, options: FlushOptions<'_>) -> bool {
@@ -108,7 +118,7 @@ impl ReadSnapshot {
     }
 
     fn flush_to(&self, options: FlushOptions<'_>, writer: &mut dyn DiskWriter) -> Result<Flush, DiskError> {
-        let mut flush = Flush { rows_written: 0, tables: Vec::new() };
+        let mut flush = Flush { rows_written: 0, tables: Vec::new(), streams: Vec::new() };
 
         for id in (0..self.tables.len() as TableId).filter(|id| self.is_flushed(*id, options)) {
             let reader = self.reader(id);
@@ -131,6 +141,12 @@ impl ReadSnapshot {
             DiskError::catch(|| table.disk.maintain(writer)).unwrap_or(Ok(()))?;
             table.update_caches(&base);
             flush.tables.push(table);
+        }
+
+        for id in self.streams_to_flush(options) {
+            let stream = self.flush_stream(id, options, writer)?;
+            flush.rows_written += stream.rows_written;
+            flush.streams.push(stream);
         }
 
         Ok(flush)

@@ -43,6 +43,9 @@ impl Store {
         for table in flush.tables {
             is_complete &= self.install_table(table);
         }
+        for stream in flush.streams {
+            is_complete &= self.install_stream(stream);
+        }
 
         self.publish_disk_tables();
         self.release_installs();
@@ -108,7 +111,7 @@ impl Store {
     }
 
     /// Replaces a table by one with the same rows, which inherits the views and running totals.
-    fn swap_table(&mut self, id: TableId, mut new: Table) -> Table {
+    pub(super) fn swap_table(&mut self, id: TableId, mut new: Table) -> Table {
         let table = self.table_mut(id);
         new.views = std::mem::take(&mut table.views);
         new.totals = std::mem::take(&mut table.totals);
@@ -137,7 +140,7 @@ impl Store {
 
         // Oldest first, because each flush applies to the table that the previous one produced.
         let tables = self.tier.reverted.drain(..).rev().collect();
-        self.install(Flush { rows_written: 0, tables });
+        self.install(Flush { rows_written: 0, tables, streams: Vec::new() });
     }
 
     /// Releases the pinned rows, and the replaced tables that no undo record refers to.

@@ -155,6 +155,7 @@ impl Store {
     /// Returns whether some disk rows or index entries are known to be unreadable.
     pub fn has_corrupt_file(&self) -> bool {
         self.disk_tables().any(|table| table.metadata.trees().any(|tree| tree.has_corrupt_file()))
+            || self.streams().filter_map(|stream| stream.disk()).any(|disk| disk.tree.has_corrupt_file())
     }
 
     /// Returns whether a flush has work to do even without new writes.

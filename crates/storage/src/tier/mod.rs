@@ -1,4 +1,4 @@
-//! Tiered tables, whose older rows are on disk.
+//! Tiered tables and streams, whose older rows are on disk.
 //!
 //! A tiered table consists of immutable trees on disk as of its last flush, an ordinary in-memory table with
 //! the rows written since, and tombstones for the disk rows deleted or expired since. Reads merge the three,
@@ -32,6 +32,7 @@ mod resident;
 mod row_search;
 mod segment;
 mod span_snapshot;
+mod stream;
 mod table_writer;
 mod tombstones;
 mod write;
@@ -57,3 +58,4 @@ pub(crate) use flush::FlushedTable;
 pub(crate) use install::StoreTier;
 pub(crate) use reader::FrozenTier;
 pub(crate) use span_snapshot::SpanSnapshot;
+pub(crate) use stream::DiskStream;

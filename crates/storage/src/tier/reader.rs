@@ -135,7 +135,7 @@ impl Store {
         }
     }
 
-    /// Returns whether reading a table or view may read the disk.
+    /// Returns whether reading a table or view may read the disk. Returns `false` for a stream.
     #[inline]
     pub fn has_disk_rows(&self, table: TableId) -> bool {
         let source = if let Body::Runs(plan) = &self.table(table).body { plan.source } else { table };
@@ -170,7 +170,7 @@ impl ReadSnapshot {
         }
     }
 
-    /// Returns whether reading a table or view may read the disk.
+    /// Returns whether reading a table or view may read the disk. Returns `false` for a stream.
     pub fn has_disk_rows(&self, table: TableId) -> bool {
         let source =
             if let Contents::Runs(plan) = &self.tables[usize::from(table)] { plan.source } else { table };

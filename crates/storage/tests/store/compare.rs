@@ -90,9 +90,11 @@ pub(crate) fn check_snapshot(model: &Model, snapshot: &ReadSnapshot) {
             let stream = &model.tables[usize::from(table)];
             assert_eq!(snapshot.stream_bounds(table), (stream.first_offset, stream.appended.len() as u64));
 
-            let rows = snapshot.stream_read(table, 0, usize::MAX);
+            let rows = snapshot
+                .stream_read(table, 0, usize::MAX)
+                .map(|(offset, at, row)| (offset, at, row.row().to_buf()));
             let expected = stream.appended.iter().enumerate().skip(stream.first_offset as usize);
-            let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
+            let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.clone()));
             assert!(rows.eq(expected));
         }
     }
@@ -231,8 +233,13 @@ fn check_stream(model: &Model, store: &Store, table: TableId, random: &mut Small
 
     let from = random.random_range(0..=end + 2);
     let expected = stream.appended.iter().enumerate().skip(from.max(stream.first_offset) as usize).take(10);
-    let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
-    assert!(store.stream_read(table, from, 10).eq(expected));
+    let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.clone()));
+    assert!(
+        store
+            .stream_read(table, from, 10)
+            .map(|(offset, at, row)| (offset, at, row.row().to_buf()))
+            .eq(expected)
+    );
     check_slice(stream, store, table, random);
 }
 
@@ -242,7 +249,7 @@ fn check_slice(stream: &Rows, store: &Store, table: TableId, random: &mut SmallR
     let from = random.random_range(0..=end + 2);
     let before = random.random_range(0..=end + 2);
     let bytes = random.random_range(0..6000);
-    let slice = store.stream_slice(table, from, before, bytes);
+    let slice = store.stream_slice(table, from, before, bytes).load().unwrap();
     let before = before.clamp(stream.first_offset, end);
     assert_eq!(slice.bounds(), (stream.first_offset, before));
 

@@ -13,6 +13,8 @@ pub(crate) struct Flusher {
     pub(crate) disk: MemoryDisk,
     pub(crate) cache: Arc<SegmentCache>,
     pending: Vec<Flush>,
+    /// Whether streams move too, which requires committed snapshots.
+    pub(crate) moves_streams: bool,
 }
 
 pub(crate) fn sections(snapshot: &ReadSnapshot, flush: &Flush) -> Vec<(u32, Vec<u8>)> {
@@ -30,12 +32,13 @@ impl Flusher {
     pub(crate) fn new(seed: u64) -> Flusher {
         let random = SmallRng::seed_from_u64(seed);
         let cache = SegmentCache::new(4 << 20);
-        Flusher { random, disk: MemoryDisk::default(), cache, pending: Vec::new() }
+        Flusher { random, disk: MemoryDisk::default(), cache, pending: Vec::new(), moves_streams: false }
     }
 
     /// Flushes all eligible tables.
     pub(crate) fn flush(&mut self, snapshot: &ReadSnapshot) -> Result<Flush, DiskError> {
-        let tables = (0..snapshot.catalog().tables.len() as u16).collect();
+        let is_moved = |id: &u16| self.moves_streams || !snapshot.catalog().table(*id).is_stream();
+        let tables = (0..snapshot.catalog().tables.len() as u16).filter(is_moved).collect();
         snapshot.flush(FlushOptions { tables: &tables, bytes_min: 0, cache: &self.cache }, &mut self.disk)
     }
 

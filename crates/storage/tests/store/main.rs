@@ -19,6 +19,7 @@ mod random_ddl;
 mod random_work;
 mod tiered;
 mod tiered_schemas;
+mod tiered_streams;
 
 mod validation;
 mod view_expressions;

@@ -269,6 +269,7 @@ impl Workload {
     fn step(&mut self) {
         if let Some([leader, follower]) = &mut self.flushers {
             leader.step(&mut self.store);
+            follower.moves_streams = !self.blocks.len().is_multiple_of(3);
             follower.step(&mut self.follower);
             if self.random.random_ratio(1, 40) {
                 self.follower = follower.reload(&self.follower);

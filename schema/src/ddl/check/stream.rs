@@ -17,7 +17,7 @@ impl CreateStream {
     pub(in super::super) fn warning(&self) -> Option<DdlWarning> {
         let target = self.target.as_ref()?;
         let message = format!(
-            "rows for target {} accumulate in memory unless an [[export]] section of the configuration lists \
+            "rows for target {} accumulate on disk unless an [[export]] section of the configuration lists \
              the stream {}",
             target.text, self.name.text
         );

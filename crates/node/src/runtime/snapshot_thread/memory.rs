@@ -22,6 +22,10 @@ use tollgate_sys::{allocator, clock, usage};
 /// Time to wait for the sizes of the partitions. One that is lent to a long call keeps its previous size.
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Streams stay in memory while they use at most one part in this many of the limit. Beyond that, they count
+/// as unflushed rows.
+const STREAM_DIVISOR: u64 = 32;
+
 /// The last measurement of the tiered tables.
 #[derive(Default)]
 pub(super) struct MemoryState {
@@ -33,6 +37,8 @@ pub(super) struct MemoryState {
     measured_at: [Option<u64>; 2],
     /// Whether the unflushed rows have used up their budget.
     pub(super) is_short: bool,
+    /// The size of the streams if they count as unflushed rows, and otherwise 0.
+    stream_bytes: u64,
     /// The size of the tables after the last snapshot, if it found nothing to flush.
     futile_bytes: Option<u64>,
     /// Set by the executors, which may be too busy scanning to answer a measurement in time.
@@ -43,13 +49,14 @@ pub(super) struct MemoryState {
 #[derive(Clone, Default)]
 struct Measurement {
     unflushed_bytes: u64,
+    stream_bytes: u64,
     expired_bytes: u64,
     needs_maintenance: bool,
 }
 
 impl MemoryState {
     fn unflushed_bytes(&self) -> u64 {
-        self.partitions.iter().map(|partition| partition.unflushed_bytes).sum()
+        self.partitions.iter().map(|partition| partition.unflushed_bytes).sum::<u64>() + self.stream_bytes
     }
 
     /// Returns the uncompressed size of the disk rows that have expired since the last flush.
@@ -106,14 +113,13 @@ impl Snapshots {
         let tier = self.files.directory.tier.clone();
         let tables = (self.source.tiered_tables)();
         let stats = tier.stats();
+        let limit = tier.memory_limit_bytes;
+        let unflushed_bytes = self.measure_unflushed(&tables);
 
         let mut wake_bytes = u64::MAX;
         let mut stall_bytes = u64::MAX;
-        let mut unflushed_bytes = 0;
         self.memory.is_short = false;
-        if !tables.is_empty() || stats.files > 0 {
-            unflushed_bytes = self.measure_unflushed(&tables);
-            let limit = tier.memory_limit_bytes;
+        if !tables.is_empty() || stats.files > 0 || unflushed_bytes > 0 {
             let usage = usage::usage(&self.source.config.data_dir);
             let used = usage.used_bytes(limit);
             // Count the block cache at its capacity, because it can grow to that size at any time.
@@ -137,7 +143,13 @@ impl Snapshots {
                 wake_bytes = usage.live_bytes + remaining.max(budget.flush_bytes / 16).max(1);
                 stall_bytes = usage.live_bytes + (limit / 20 * 17).saturating_sub(used);
             }
+        } else {
+            // Nothing can move yet, but a burst of stream rows must not go unnoticed until the next check.
+            wake_bytes = allocator::live_bytes() + limit / 8;
         }
+
+        // Streams move only under pressure, because most of their rows are trimmed soon.
+        tier.moves_streams.store(self.memory.is_short && self.memory.stream_bytes > 0, Relaxed);
 
         // Small tables normally stay in the snapshot file, but under pressure they move too.
         tier.select(tables, if self.memory.is_short { 0 } else { self.source.config.snapshot.inline_bytes });
@@ -168,6 +180,7 @@ impl Snapshots {
                     has_unbuilt_indexes.fetch_or(store.has_unbuilt_indexes(), Relaxed);
                     let measurement = Measurement {
                         unflushed_bytes: store.flushable_bytes(&tables),
+                        stream_bytes: store.flushable_stream_bytes(),
                         expired_bytes: store.expired_bytes(),
                         needs_maintenance: store.needs_maintenance(),
                     };
@@ -194,6 +207,9 @@ impl Snapshots {
             }
         }
 
+        let stream_bytes: u64 = state.partitions.iter().map(|partition| partition.stream_bytes).sum();
+        let allowance = self.files.directory.tier.memory_limit_bytes / STREAM_DIVISOR;
+        state.stream_bytes = if stream_bytes > allowance { stream_bytes } else { 0 };
         state.unflushed_bytes()
     }
 
@@ -204,6 +220,7 @@ impl Snapshots {
             allocator::purge();
         }
 
+        let has_kept_streams = self.memory.stream_bytes > 0 && !self.memory.is_short;
         self.memory.measured_at = [None; 2];
         self.memory.partitions.clear();
         // Use a new flag, because a late measurement from before the flush can still set the old one.
@@ -211,7 +228,7 @@ impl Snapshots {
         self.balance_memory();
 
         // Remember a snapshot that freed nothing, so that a shortage does not trigger them in a loop.
-        let is_futile = !has_flushed && self.retry_at.is_none();
+        let is_futile = !has_flushed && !has_kept_streams && self.retry_at.is_none();
         self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes());
     }
 }

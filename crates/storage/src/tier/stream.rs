@@ -1,0 +1,225 @@
+//! The oldest rows of a stream, on disk.
+//!
+//! They are in one tree, whose keys consist only of a time. That time is the row's offset, so a trim becomes
+//! a cutoff, which drops whole files without reading them. Rows never change, so there are no tombstones.
+
+use super::{
+    Batch, Change, Direction, DiskError, DiskTree, DiskWriter, FlushOptions, Generation, Trees,
+    block::image_bytes, disk_table::scan_tree, encode_time, format::KeyRange, table_writer::empty_tree,
+    time_of_key,
+};
+use crate::{
+    ReadSnapshot, Store,
+    catalog_change::StoredTable,
+    digest::row_hash,
+    effect::split_row,
+    read_snapshot::Contents,
+    shape::Shape,
+    stream::StreamRows,
+    table::{Body, Table},
+};
+use std::{ops::Range, sync::Arc};
+use tollgate_schema::{catalog::TableId, row::RowBuf};
+
+/// Consecutive rows of a stream as of one flush, without regard to later trims.
+#[derive(Clone, Debug)]
+pub(crate) struct DiskStream {
+    pub(super) tree: Arc<dyn DiskTree>,
+    shape: Shape,
+    pub(crate) offsets: Range<u64>,
+    /// The estimated size of the row images.
+    bytes: u64,
+    /// The sum of the hashes of all rows that were ever written to the tree.
+    hash_sum: u64,
+}
+
+/// A decoded entry of the tree.
+pub(crate) struct DiskRow {
+    pub(crate) offset: u64,
+    pub(crate) timestamp_us: i64,
+    pub(crate) row: RowBuf,
+    /// The value of [`DiskStream::hash_sum`] before this row, which lets a digest skip the later rows.
+    hash_sum: u64,
+}
+
+/// One stream's disk rows after a flush.
+#[derive(Debug)]
+pub(crate) struct FlushedStream {
+    pub(crate) id: TableId,
+    /// `None` if all disk rows have been trimmed.
+    pub(crate) disk: Option<Arc<DiskStream>>,
+    pub(super) rows_written: u64,
+    generation: Generation,
+}
+
+impl DiskStream {
+    /// Opens the rows that a snapshot section describes. Returns `None` if it is malformed or has no tree.
+    pub(crate) fn open(id: TableId, shape: &Shape, section: &[u8], trees: &Trees) -> Option<DiskStream> {
+        let (&[first, end, bytes, hash_sum], []) = section.as_chunks() else { return None };
+        let [first, end, bytes, hash_sum] = [first, end, bytes, hash_sum].map(u64::from_le_bytes);
+        let tree = trees.get(&(id, 0))?.clone();
+
+        (first < end).then(|| DiskStream { tree, shape: shape.clone(), offsets: first..end, bytes, hash_sum })
+    }
+
+    /// Returns the snapshot section that describes the rows.
+    pub(crate) fn section(&self, id: TableId) -> Vec<u8> {
+        let fields = [self.offsets.start, self.offsets.end, self.bytes, self.hash_sum].map(u64::to_le_bytes);
+        [&id.to_le_bytes()[..], fields.as_flattened()].concat()
+    }
+
+    /// Iterates over the rows starting at offset `from`. Raises a [`DiskError`] instead of skipping a row.
+    pub(crate) fn read(&self, from: u64) -> impl Iterator<Item = DiskRow> {
+        let mut entries = None;
+        (from..self.offsets.end).map(move |offset| {
+            let entries = entries.get_or_insert_with(|| {
+                let range = KeyRange { from: encode_time(from as i64).to_vec(), ..KeyRange::default() };
+                scan_tree(&*self.tree, &range, Direction::Forward, move |key, value| self.decode(key, value))
+            });
+
+            let entry = entries.next().flatten().filter(|entry| entry.offset == offset);
+            entry.unwrap_or_else(|| DiskError(format!("stream row {offset} is missing or corrupt")).raise())
+        })
+    }
+
+    fn decode(&self, key: &[u8], value: &[u8]) -> Option<DiskRow> {
+        let (timestamp_us, rest) = value.split_first_chunk()?;
+        let (hash_sum, image) = rest.split_first_chunk()?;
+        let (row, rest) = split_row(&self.shape, image).ok()?;
+
+        rest.is_empty().then(|| DiskRow {
+            offset: time_of_key(key) as u64,
+            timestamp_us: i64::from_le_bytes(*timestamp_us),
+            row: row.to_buf(),
+            hash_sum: u64::from_le_bytes(*hash_sum),
+        })
+    }
+
+    /// Returns the sum of the hashes of the rows starting at offset `from`. Reads at most one row.
+    pub(crate) fn digest(&self, from: u64) -> u64 {
+        self.read(from).next().map_or(0, |first| self.hash_sum.wrapping_sub(first.hash_sum))
+    }
+
+    /// Returns the number and the estimated size of the rows starting at offset `from`.
+    pub(crate) fn size(&self, from: u64) -> (u64, u64) {
+        let rows = self.offsets.end.saturating_sub(from);
+        let all_rows = self.offsets.end - self.offsets.start;
+        (rows, (u128::from(self.bytes) * u128::from(rows) / u128::from(all_rows)) as u64)
+    }
+
+    /// Returns the estimated size of the rows before offset `first`.
+    pub(crate) fn trimmed_bytes(&self, first: u64) -> u64 {
+        self.bytes - self.size(first).1
+    }
+
+    /// Appends the movable rows of `stream`, in batches of about `batch_bytes`.
+    fn extend(
+        &mut self,
+        stream: &StreamRows,
+        batch_bytes: usize,
+        writer: &mut dyn DiskWriter,
+    ) -> Result<(), DiskError> {
+        let offsets = stream.movable();
+        assert_eq!(offsets.start, self.offsets.end, "the offsets on disk are consecutive");
+
+        let mut batch = Batch::default();
+        let mut value = Vec::new();
+        for offset in offsets.clone() {
+            let (timestamp_us, row) = stream.get(offset);
+            value.clear();
+            for part in [&timestamp_us.to_le_bytes()[..], &self.hash_sum.to_le_bytes(), row.fixed, row.tail] {
+                value.extend_from_slice(part);
+            }
+
+            batch.push(Change { key: &encode_time(offset as i64), prefix_len: 0, value: Some(&value) });
+            self.offsets.end += 1;
+            self.bytes += image_bytes(row) as u64;
+            self.hash_sum = self.hash_sum.wrapping_add(row_hash(row));
+
+            if batch.bytes() >= batch_bytes || self.offsets.end == offsets.end {
+                self.tree = writer.write(Some(&self.tree), i64::MIN, &std::mem::take(&mut batch))?;
+            }
+        }
+
+        Ok(())
+    }
+}
+
+fn is_moving(id: TableId, stream: &StreamRows, options: FlushOptions<'_>) -> bool {
+    options.tables.contains(&id) && stream.movable_bytes() >= options.bytes_min.max(1)
+}
+
+impl ReadSnapshot {
+    /// Returns the streams that have disk rows or are due to move to disk.
+    pub(super) fn streams_to_flush(&self, options: FlushOptions<'_>) -> Vec<TableId> {
+        let is_flushed = |id: &TableId| match &self.tables[usize::from(*id)] {
+            Contents::Stream(stream) => stream.disk().is_some() || is_moving(*id, stream, options),
+            _ => false,
+        };
+        (0..self.tables.len() as TableId).filter(is_flushed).collect()
+    }
+
+    /// Drops a stream's trimmed rows from disk, and moves its newer rows there if `options` selects it.
+    pub(super) fn flush_stream(
+        &self,
+        id: TableId,
+        options: FlushOptions<'_>,
+        writer: &mut dyn DiskWriter,
+    ) -> Result<FlushedStream, DiskError> {
+        let stream = self.stream(id);
+        let (first, _) = stream.bounds();
+        let shape = self.shapes[usize::from(id)].clone();
+        let mut disk = match stream.disk().filter(|base| first < base.offsets.end) {
+            Some(base) => DiskStream {
+                tree: writer.write(Some(&base.tree), first as i64, &Batch::default())?,
+                shape,
+                offsets: first..base.offsets.end,
+                bytes: base.size(first).1,
+                hash_sum: base.hash_sum,
+            },
+            None => {
+                DiskStream { tree: empty_tree(writer)?, shape, offsets: first..first, bytes: 0, hash_sum: 0 }
+            }
+        };
+
+        let old_end = disk.offsets.end;
+        if is_moving(id, stream, options) {
+            disk.extend(stream, options.cache.sort_bytes(), writer)?;
+        }
+
+        Ok(FlushedStream {
+            id,
+            rows_written: disk.offsets.end - old_end,
+            disk: (!disk.offsets.is_empty()).then(|| Arc::new(disk)),
+            generation: self.tiers[usize::from(id)].generation.clone(),
+        })
+    }
+}
+
+impl Store {
+    /// Implements [`Store::install`] for a stream. Undo records refer to offsets, so they remain valid.
+    pub(super) fn install_stream(&mut self, flushed: FlushedStream) -> bool {
+        let id = flushed.id;
+        let current = self.tables.get(usize::from(id)).filter(|table| table.generation == flushed.generation);
+        let Some(current) = current else { return false };
+
+        let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
+        *new.stream_mut() = current.stream().with_disk(flushed.disk);
+
+        let table = self.swap_table(id, new);
+        self.replaced.push(StoredTable { table, view: None });
+        true
+    }
+
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &StreamRows> {
+        self.tables.iter().filter_map(|table| match &table.body {
+            Body::Stream(stream) => Some(stream),
+            _ => None,
+        })
+    }
+
+    /// Returns the memory that a flush of all streams would free.
+    pub fn flushable_stream_bytes(&self) -> u64 {
+        self.streams().map(StreamRows::movable_bytes).sum()
+    }
+}

@@ -1,0 +1,80 @@
+//! Tests for streams with rows on disk.
+
+use crate::flusher::Flusher;
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use tollgate_schema::{ddl, value::Value};
+use tollgate_storage::{Store, dynamic};
+
+fn new_store() -> Store {
+    let ddl = "CREATE STREAM s (n BIGINT, text VARCHAR(9999 BYTES));
+        CREATE VIEW v AS SELECT text, COUNT(*) AS c, MAX(n) AS m FROM s GROUP BY text";
+    Store::new(ddl::parse(ddl).unwrap().into())
+}
+
+fn append(store: &mut Store, rows: i64, bytes: usize) {
+    for number in 0..rows {
+        dynamic::insert(store, 0, &[Value::BigInt(number), "x".repeat(bytes).into()], number).unwrap();
+    }
+}
+
+#[test]
+fn stream_matches_memory_when_writes_and_rollbacks_surround_an_install() {
+    let mut random = SmallRng::seed_from_u64(1);
+    let mut flusher = Flusher::new(0);
+    let mut stores = [new_store(), new_store()];
+
+    for _ in 0..200 {
+        flusher.moves_streams = random.random();
+        let mut flush = flusher.flush(&stores[0].freeze()).ok();
+
+        for _ in 0..2 {
+            let rows = random.random_range(0..90);
+            let (first, next) = stores[0].stream_bounds(0);
+            let first = random.random_range(first..next + 40);
+            let [installs, rolls_back]: [bool; 2] = random.random();
+
+            for store in &mut stores {
+                let mark = store.mark();
+                append(store, rows, rows as usize % 5);
+                store.trim_stream(0, first);
+                if let Some(flush) = flush.take_if(|_| installs) {
+                    assert!(flusher.without_reads(|| store.install(flush)));
+                }
+                if rolls_back {
+                    flusher.without_reads(|| store.rollback_to(mark));
+                }
+                store.release_to(store.mark());
+            }
+
+            assert_eq!(stores[0].state_digest(), stores[1].state_digest());
+            assert_eq!(stores[0].freeze().table_digest(0), stores[1].freeze().table_digest(0));
+        }
+
+        if random.random_ratio(1, 10) {
+            stores[0] = flusher.reload(&stores[0]);
+        }
+    }
+}
+
+#[test]
+fn backlog_frees_memory_loads_in_small_slices_and_leaves_no_tree() {
+    let mut flusher = Flusher::new(0);
+    let mut store = new_store();
+    append(&mut store, 300, 9_000);
+    flusher.moves_streams = true;
+    flusher.spill(&mut store);
+    assert_eq!(store.memory()[0].disk_rows, 299);
+    assert!(store.memory()[0].row_bytes < 50_000);
+
+    let slice = || flusher.without_reads(|| store.stream_slice(0, 7, u64::MAX, usize::MAX));
+    assert!(slice().load().unwrap().rows().map(|row| row.0).eq(7..124));
+    flusher.disk.fail_reads(true);
+    assert!(slice().load().is_err());
+
+    // Unreadable rows can still be trimmed.
+    store.trim_stream(0, 299);
+    assert!(store.expired_bytes() > 299 * 9_000);
+    flusher.spill(&mut store);
+    assert_eq!(store.expired_bytes(), 0);
+    assert!(flusher.flush(&store.freeze()).unwrap().trees().is_empty());
+}
