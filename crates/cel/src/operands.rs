@@ -202,7 +202,7 @@ impl Operand {
 }
 
 /// Returns each aggregate with its per-row nodes, followed by `None` with all nodes of the program.
-pub(crate) fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, Vec<NodeId>)> {
+fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, Vec<NodeId>)> {
     let per_row = code.aggregates.iter().map(|aggregate| {
         let mut roots = Vec::new();
         aggregate.visit_row_parts(|part| roots.push(part));

@@ -367,6 +367,9 @@ fn rule_that_mistakes_a_token_for_its_number_is_rejected() {
         r#"card.messages.exists(m, m.pan == "4111")"#,
         r#"coalesce(pan, issuer) == "4111""#,
         "pan == issuer",
+        r#"pan + issuer == "4111x""#,
+        r#"join_key(pan, issuer) == "4111|x""#,
+        r#"card.messages.exists(m, card.messages.within("1h").exists(n, n.issuer == m.pan))"#,
         "issuer in lists.stolen_cards",
     ] {
         let found = check(when).expect_err(when);

@@ -5,8 +5,8 @@
 //! budget ([`RequestContext::monitor`]). Each of these measures the work, and ends it when a limit is
 //! reached.
 //!
-//! HTTP handlers run in the [`scope`] of their context, so their system calls and [`run_blocking`] are subject
-//! to the user's shares without the handler doing anything.
+//! HTTP handlers run in the [`scope`] of their context, so their system calls and [`run_blocking`] are
+//! subject to the user's shares without the handler doing anything.
 
 mod blocking;
 mod shares;
