@@ -178,6 +178,7 @@ impl Harness {
 
     fn encode_part(target: Target, sent: &SentBatch) -> Vec<u8> {
         let mut feed = IngestWriter::new(&IngestHeader {
+            routing: 0,
             topic: TOPIC,
             part: sent.part,
             producer: sent.producer,
@@ -368,6 +369,31 @@ fn batch_for_replaced_procedure_is_not_dead_lettered() {
     }
 
     assert_eq!(harness.feed(0, &sent), [NEW, 0, 0], "a rejected batch must not count as a duplicate");
+}
+
+#[test]
+fn rerouted_retry_is_a_duplicate_only_if_every_partition_has_applied_it() {
+    let records = vec![Record { id: 1, partition: Ring::new(PARTITIONS).partition_of_int(1), fails: false }];
+    let first = records[0].partition;
+    let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence: 0, records };
+
+    let mut moved = sent.clone();
+    moved.records[0].partition = (first + 1) % PARTITIONS;
+    let mut retry = IngestWriter { bytes: Harness::encode_part(Target::All, &moved), records: 1 };
+    retry.set_routing(1);
+
+    for (partitions, expected) in [(first..first + 1, Admission::Torn), (0..PARTITIONS, Admission::Rerouted)]
+    {
+        let mut harness = Harness::new(registry());
+        for partition in partitions {
+            harness.feed(partition, &sent);
+        }
+
+        let frame = harness.call("PutAnywhere", Target::All, PayloadKind::Ingest, retry.bytes.clone());
+        let reply: Appended = decode_response(frame).expect("the server responds");
+        assert_eq!(reply.admission, expected);
+        assert_eq!(harness.applied(first), 1);
+    }
 }
 
 /// Sends a random mix of new batches, duplicates, sequence gaps and epoch changes. Batches that are split

@@ -99,6 +99,8 @@ impl<'a> IngestBatches<'a> {
     }
 
     fn push(&mut self, record: &IngestRecord<'_>) {
+        self.head.route(record);
+
         let writer = match &mut self.writers[..] {
             [(Target::All, writer)] => writer,
             writers => &mut writers[usize::from(record.partition)].1,
@@ -166,7 +168,8 @@ impl Inbound<'_> {
         let mut handles = Vec::new();
         let mut offset_call_index = 0;
         for (target, batch) in batches.writers {
-            let Some(batch) = batch else { continue };
+            let Some(mut batch) = batch else { continue };
+            batch.set_routing(batches.head.routing);
             if target == Target::Partition(home) {
                 offset_call_index = handles.len();
             }
@@ -180,6 +183,7 @@ impl Inbound<'_> {
         let head = &self.batch.head;
         let writes_dead_letters = self.procedure.on_error != OnError::Skip;
         IngestHeader {
+            routing: 0,
             topic: self.topic.number(),
             part: self.part,
             producer: head.producer_id,

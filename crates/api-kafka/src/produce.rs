@@ -28,7 +28,7 @@ use tollgate_node::{
 };
 use tollgate_procedures::builtin::{
     logs::{Appended, LogAppend},
-    producers::Admission,
+    producers::{self, Admission},
 };
 use tollgate_protocol::kafka::{
     messages::{
@@ -430,6 +430,9 @@ impl PartitionProduce {
                 let appended: Result<Vec<_>, _> =
                     calls.into_iter().map(|call| append_result(results, call)).collect();
                 let assigned = match appended {
+                    Ok(appended) if producers::is_torn(appended.iter().map(|share| share.admission)) => {
+                        return error_response(self.index, torn_batch());
+                    }
                     Ok(mut appended) => appended.swap_remove(offset_call_index),
                     Err(rejection) => return error_response(self.index, rejection),
                 };
@@ -460,7 +463,8 @@ fn append_result(
     let results = results.as_mut().map_err(|error| ProduceError::from(error.clone()))?;
     let appended = results.take(call).map_err(|error| ProduceError::from(&error))?;
     match appended.admission {
-        Admission::New | Admission::Repeated => Ok(appended),
+        Admission::New | Admission::Repeated | Admission::Rerouted => Ok(appended),
+        Admission::Torn => Err(torn_batch()),
         Admission::OutOfOrder => Err(ProduceError::new(
             ErrorCode::OutOfOrderSequenceNumber,
             "out-of-order sequence number; an earlier batch is missing",
@@ -470,6 +474,13 @@ fn append_result(
             "producer was fenced by a newer epoch of the same producer ID",
         )),
     }
+}
+
+/// Returns the error for a torn batch. Its code is not retriable, and does not claim that nothing was stored.
+fn torn_batch() -> ProduceError {
+    let text = "the batch was partly applied before a deployment changed the partitioning of its records, \
+                so some may be missing or repeated; check them before you send them again";
+    ProduceError::new(ErrorCode::UnknownServerError, text)
 }
 
 fn error_response(index: i32, rejection: ProduceError) -> PartitionProduceResponse {

@@ -6,6 +6,7 @@
 //!
 //! | Bytes | Field |
 //! |---|---|
+//! | 4 | routing hash |
 //! | 8, 4 | topic ID, topic partition |
 //! | 8, 2, 4 | producer ID (-1 if not idempotent), epoch, sequence number of the first record |
 //! | 4 | number of records in the whole Kafka batch |
@@ -35,6 +36,9 @@ use crate::call::PartitionId;
 /// The header that precedes the records of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IngestHeader<'a> {
+    /// A hash of the partitions of all records in the Kafka batch. It shows whether a retry is split like the
+    /// earlier attempt.
+    pub routing: u32,
     pub topic: i64,
     pub part: i32,
     pub producer: i64,
@@ -47,6 +51,15 @@ pub struct IngestHeader<'a> {
     /// Whether to redact card numbers in the keys, values and headers of dead letters.
     pub redacts_records: bool,
     pub topic_name: &'a str,
+}
+
+impl IngestHeader<'_> {
+    /// Adds a record to the routing hash. The hash is stored, so its function (FNV-1a) must not change.
+    pub fn route(&mut self, record: &IngestRecord<'_>) {
+        for word in [record.offset_delta.cast_unsigned(), u32::from(record.partition)] {
+            self.routing = (self.routing ^ word).wrapping_mul(0x0100_0193);
+        }
+    }
 }
 
 /// A record of an ingest batch.
@@ -83,6 +96,7 @@ pub struct IngestWriter {
 impl IngestWriter {
     pub fn new(header: &IngestHeader<'_>) -> IngestWriter {
         let mut bytes = Vec::with_capacity(4096);
+        bytes.extend_from_slice(&header.routing.to_le_bytes());
         bytes.extend_from_slice(&header.topic.to_le_bytes());
         bytes.extend_from_slice(&header.part.to_le_bytes());
         bytes.extend_from_slice(&header.producer.to_le_bytes());
@@ -96,6 +110,11 @@ impl IngestWriter {
         bytes.extend_from_slice(header.topic_name.as_bytes());
 
         IngestWriter { bytes, records: 0 }
+    }
+
+    /// Replaces the routing hash, which is known only after the last record.
+    pub fn set_routing(&mut self, routing: u32) {
+        self.bytes[..size_of::<u32>()].copy_from_slice(&routing.to_le_bytes());
     }
 
     pub fn push(&mut self, record: &IngestRecord<'_>) {
@@ -138,6 +157,7 @@ impl<'a> IngestReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> (IngestHeader<'a>, IngestReader<'a>) {
         let mut reader = IngestReader { rest: bytes };
         let mut header = IngestHeader {
+            routing: u32::from_le_bytes(reader.read_array()),
             topic: i64::from_le_bytes(reader.read_array()),
             part: i32::from_le_bytes(reader.read_array()),
             producer: i64::from_le_bytes(reader.read_array()),
@@ -220,6 +240,7 @@ mod tests {
     #[test]
     fn ingest_batch_round_trips() {
         let header = IngestHeader {
+            routing: 11,
             topic: 7,
             part: 3,
             producer: -1,

@@ -274,8 +274,15 @@ fn append_once(tx: &mut Tx<'_>, call: LogAppend) -> Result<Appended, Abort> {
         return Err(Abort::user("a batch must contain at least one record"));
     }
 
-    let producer_batch =
-        (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count });
+    let producer_batch = (producer >= 0).then_some(ProducerBatch {
+        topic,
+        part,
+        producer,
+        epoch,
+        sequence,
+        count,
+        routing: 0,
+    });
     let checked = producer_batch.as_ref().map(|producer_batch| producers::admit(tx, producer_batch));
     let (admission, mut base_offset) = checked.unwrap_or((Admission::New, NO_OFFSET));
 

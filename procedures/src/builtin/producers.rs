@@ -23,6 +23,8 @@ pub struct ProducerBatch {
     pub sequence: i32,
     /// The number of records, at least 1.
     pub count: i32,
+    /// A hash of the assignment of records to data partitions, or 0 if the batch is never split.
+    pub routing: u32,
 }
 
 message! {
@@ -36,24 +38,36 @@ message! {
         OutOfOrder,
         /// The producer was superseded by one with a newer epoch.
         Fenced,
+        /// The batch is a duplicate, but its records now belong to other data partitions.
+        Rerouted,
+        /// Only some data partitions had applied the batch before it was rerouted.
+        Torn,
     }
+}
+
+/// Returns whether the results of all shares of a batch show that it is [torn](Admission::Torn). It is then
+/// unknown which of its records have been applied.
+pub fn is_torn(mut shares: impl Iterator<Item = Admission> + Clone) -> bool {
+    shares.clone().any(|share| share == Admission::Rerouted)
+        && shares.any(|share| share != Admission::Rerouted)
 }
 
 /// The base offset of a batch that was not assigned one.
 pub const NO_OFFSET: i64 = -1;
 
-/// An accepted batch. It is encoded in 16 little-endian bytes: 8 for the sequence numbers and 8 for the
-/// offset.
+/// An accepted batch. It is encoded in 20 little-endian bytes: 8 for the sequence numbers, 4 for the
+/// routing hash and 8 for the offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct AcceptedBatch {
     first: i32,
     last: i32,
+    routing: u32,
     base_offset: i64,
 }
 
 /// The number of batches recorded per producer, which is Kafka's limit on in-flight requests.
 const BATCHES_RETAINED: usize = 5;
-const ENCODED_BATCH_BYTES: usize = 16;
+const ENCODED_BATCH_BYTES: usize = 20;
 
 impl ProducerBatch {
     fn last(&self) -> i32 {
@@ -82,7 +96,9 @@ pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
     let batches: Vec<AcceptedBatch> = decode_batches(stored.batches()).collect();
     let same = batches.iter().find(|batch| batch.first == incoming.sequence && batch.last == incoming.last());
     if let Some(batch) = same {
-        return (Admission::Repeated, batch.base_offset);
+        let admission =
+            if batch.routing == incoming.routing { Admission::Repeated } else { Admission::Rerouted };
+        return (admission, batch.base_offset);
     }
 
     let admission = match batches.last() {
@@ -101,12 +117,18 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         batches.extend(decode_batches(stored.batches()));
     }
 
-    batches.push(AcceptedBatch { first: incoming.sequence, last: incoming.last(), base_offset });
+    batches.push(AcceptedBatch {
+        first: incoming.sequence,
+        last: incoming.last(),
+        routing: incoming.routing,
+        base_offset,
+    });
     let retained = &batches[batches.len().saturating_sub(BATCHES_RETAINED)..];
     let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
     for batch in retained {
         bytes.extend_from_slice(&batch.first.to_le_bytes());
         bytes.extend_from_slice(&batch.last.to_le_bytes());
+        bytes.extend_from_slice(&batch.routing.to_le_bytes());
         bytes.extend_from_slice(&batch.base_offset.to_le_bytes());
     }
 
@@ -129,8 +151,9 @@ fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
     batches.iter().map(|batch| {
         let sequence_at =
             |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
-        let base_offset = i64::from_le_bytes(batch[8..].try_into().expect("eight bytes"));
-        AcceptedBatch { first: sequence_at(0), last: sequence_at(4), base_offset }
+        let routing = u32::from_le_bytes(batch[8..12].try_into().expect("four bytes"));
+        let base_offset = i64::from_le_bytes(batch[12..].try_into().expect("eight bytes"));
+        AcceptedBatch { first: sequence_at(0), last: sequence_at(4), routing, base_offset }
     })
 }
 
@@ -205,7 +228,7 @@ mod tests {
             }
 
             let (topic, part, producer) = key;
-            let incoming = ProducerBatch { topic, part, producer, epoch, sequence, count };
+            let incoming = ProducerBatch { topic, part, producer, epoch, sequence, count, routing: 7 };
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, step, 0);
             let found = admit(&tx, &incoming);
             assert_eq!(found, model.expect(&incoming), "{incoming:?} after {:?}", model.sent.last());

@@ -17,7 +17,11 @@ use crate::{
     prefetch::{Prefetcher, UpcomingCall},
     submission,
 };
-use tollgate_procedures::{Abort, builtin::producers::Admission, transaction::Decision};
+use tollgate_procedures::{
+    Abort,
+    builtin::producers::{self, Admission, NO_OFFSET},
+    transaction::Decision,
+};
 use tollgate_storage::WriteError;
 
 impl Job {
@@ -39,6 +43,11 @@ impl Job {
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
             write_reply(&mut self.replies.bytes, call, rejection);
+            return Ok(());
+        }
+
+        if producers::is_torn(shares.iter().map(|(admission, _)| *admission)) {
+            write_reply(&mut self.replies.bytes, call, (Admission::Torn, NO_OFFSET));
             return Ok(());
         }
 

@@ -69,8 +69,8 @@ pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offse
 
 /// Returns the batch's sequence information, or `None` if the producer is not idempotent.
 fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
-    let IngestHeader { topic, part, producer, epoch, sequence, count, .. } = *header;
-    (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count })
+    let IngestHeader { topic, part, producer, epoch, sequence, count, routing, .. } = *header;
+    (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count, routing })
 }
 
 impl Partition {
