@@ -164,9 +164,7 @@ impl<'a> AggregateState<'a> {
             return Err(NoValue::Event);
         }
 
-        // Treat an overflow as a missing value, for consistency with `HistoryScan`.
-        let range = Range::for_event(&aggregate.windows, scope)
-            .map_err(|reason| if reason == NoValue::Overflow { NoValue::Event } else { reason })?;
+        let range = Range::for_event(&aggregate.windows, scope)?;
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),
             Step::Filter(_) | Step::Session(_) => scope.at_us.min(range.until_us),

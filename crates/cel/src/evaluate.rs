@@ -493,7 +493,7 @@ impl<'a> Scope<'a> {
                 })?;
                 value.ok_or_else(|| self.no_value(id))
             }
-            Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(NoValue::Event),
+            Node::Score(model) => self.code.models[*model as usize].score(self),
             Node::Aggregate(aggregate) => {
                 AggregateState::evaluate(self, &self.code.aggregates[*aggregate as usize])
             }

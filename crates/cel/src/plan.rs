@@ -2,8 +2,8 @@
 //! scan.
 
 use crate::{
-    code::{Code, Node, NodeId, reachable},
-    evaluate::Scope,
+    code::{Code, Node, NodeId, Window, reachable},
+    evaluate::{NoValue, Scope},
     hot::HotQueries,
     inputs::RuleInputs,
     observed::Observed,
@@ -33,17 +33,26 @@ struct Step {
     /// Pairs of a query and an earlier query that it reads. Models and `since` accept missing values, so an
     /// exceeded scan limit is propagated explicitly.
     dependencies: Vec<(usize, usize)>,
+    /// Pairs of a query and the argument of its `since`. A shared scan reports any failure of that argument
+    /// as a missing value, so an overflow is also propagated explicitly.
+    starts: Vec<(usize, NodeId)>,
 }
 
 impl Step {
     fn new(code: &Arc<Code>, first: usize, count: usize) -> Step {
         let mut queries = Vec::new();
         let mut pairs = Vec::new();
+        let mut starts = Vec::new();
         let mut signatures = Signatures::new(code);
         for query in first..first + count {
             pairs.extend(dependencies(code, code.queries[query]).into_iter().map(|other| (query, other)));
             if let Node::Aggregate(index) = code.node(code.queries[query]) {
                 queries.push((query, *index as usize));
+                for window in &code.aggregates[*index as usize].windows {
+                    if let Window::Since(start) = window {
+                        starts.push((query, *start));
+                    }
+                }
             }
         }
 
@@ -54,7 +63,7 @@ impl Step {
         let others = HotQueries::new(code, &others);
         let has_both_kinds = totals.is_some() && others.is_some();
         let shared = if has_both_kinds { HistoryScan::new(code, &queries) } else { None };
-        Step { first, count, totals, others, shared, dependencies: pairs }
+        Step { first, count, totals, others, shared, dependencies: pairs, starts }
     }
 
     #[inline]
@@ -117,6 +126,13 @@ impl Plan {
             step.observe(&scope, inputs, pending);
             if inputs.take_truncation() {
                 pending.fill(Observed::ScanLimit);
+            }
+
+            for &(query, start) in &step.starts {
+                let result = &mut pending[query - step.first];
+                if matches!(result, Observed::Missing) && scope.integer(start) == Err(NoValue::Overflow) {
+                    *result = Observed::Overflow;
+                }
             }
 
             for &(query, other) in &step.dependencies {

@@ -3,11 +3,12 @@
 
 use crate::{
     code::{ModelCall, NodeId, Subexpression},
-    evaluate::Scope,
+    evaluate::{NoValue, Outcome, Scope},
     observations::Observations,
     program::{Program, display_value},
     scalar::Scalar,
 };
+use std::cell::Cell;
 use tollgate_models::{Contributions, Input};
 use tollgate_schema::value::{Decimal, Value};
 
@@ -18,11 +19,18 @@ pub struct ModelInput(pub(crate) Subexpression);
 impl ModelCall {
     // Inlining would add the model's buffers to every stack frame of the recursive evaluator.
     #[inline(never)]
-    pub fn score(&self, scope: &Scope<'_>) -> Option<Scalar<'static>> {
-        self.scorer.score(self.encode(scope)).map(|millionths| Scalar::Decimal(Decimal::new(millionths, 6)))
+    pub fn score(&self, scope: &Scope<'_>) -> Outcome<Scalar<'static>> {
+        let has_overflow = Cell::new(false);
+        let score = self.scorer.score(self.encode(scope, &has_overflow));
+
+        // Scoring an overflow as a missing value would let a huge amount pass for an ordinary one.
+        if has_overflow.get() {
+            return Err(NoValue::Overflow);
+        }
+        score.map(|millionths| Scalar::Decimal(Decimal::new(millionths, 6))).ok_or(NoValue::Event)
     }
 
-    fn encode(&self, scope: &Scope<'_>) -> impl Iterator<Item = f64> {
+    fn encode(&self, scope: &Scope<'_>, has_overflow: &Cell<bool>) -> impl Iterator<Item = f64> {
         self.inputs.iter().enumerate().map(move |(position, input)| {
             let scalar = scope.scalar(input.node);
             let input = match &scalar {
@@ -31,6 +39,10 @@ impl ModelCall {
                 Ok(Scalar::Decimal(number)) => Input::Number(number.to_f64()),
                 Ok(Scalar::Float(number)) => Input::Number(*number),
                 Ok(Scalar::Text(text)) => Input::Text(text),
+                Err(NoValue::Overflow) => {
+                    has_overflow.set(true);
+                    Input::Missing
+                }
                 _ => Input::Missing,
             };
 
@@ -40,10 +52,10 @@ impl ModelCall {
 
     /// Returns the contributions of the inputs, provided that they reproduce the stored score.
     fn contributions(&self, scope: &Scope<'_>, stored: NodeId) -> Option<Contributions> {
-        if self.score(scope)? != scope.scalar(stored).ok()? {
+        if self.score(scope).ok()? != scope.scalar(stored).ok()? {
             return None;
         }
-        self.scorer.contributions(&Vec::from_iter(self.encode(scope)))
+        self.scorer.contributions(&Vec::from_iter(self.encode(scope, &Cell::default())))
     }
 }
 

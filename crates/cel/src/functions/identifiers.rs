@@ -41,7 +41,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::EmailDomain => split_address(&text).map(|(_, domain)| Scalar::Text(domain.into())),
         Function::InNetwork => {
             let Some(Resource::Network(network)) = arguments.resource(1) else { return Ok(None) };
-            text.trim().parse().ok().map(|address| Scalar::Bool(network.contains(address)))
+            super::parse_ip(&text).map(|address| Scalar::Bool(network.contains(address)))
         }
         _ => {
             let digits = match function {

@@ -9,6 +9,8 @@ mod numbers;
 mod strings;
 mod times;
 
+pub use normal_forms::parse_ip;
+
 use crate::{
     code::{Node, NodeId, Resource},
     evaluate::{Outcome, Scope},

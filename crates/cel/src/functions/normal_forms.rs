@@ -61,7 +61,11 @@ fn normalize_iban(text: &str) -> String {
 }
 
 /// Parses an address as proxies and logs write it: optionally with brackets, a zone, a port or leading zeros.
-fn parse_ip(text: &str) -> Option<IpAddr> {
+pub fn parse_ip(text: &str) -> Option<IpAddr> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Some(address.to_canonical());
+    }
+
     let text = normalize_text(text);
     let host = text
         .rsplit_once(':')

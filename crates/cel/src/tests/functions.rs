@@ -41,6 +41,7 @@ math.round(amount) == 3 && math.round(-amount) == -3 && math.trunc(-amount) == -
 email_normal("J.Doe+x@GMail.com") == "jdoe@gmail.com" && email_domain("a@B.example") == "b.example"
 bin("4111 1111 1111 1111") == "411111" && bin("4111111111111111", 8) == "41111111" && bin(4111111111111111) == "411111"
 in_network("10.1.2.3", "10.0.0.0/8") && !in_network("11.1.2.3", "10.0.0.0/8")
+in_network("10.1.2.3:80", "10.0.0.0/8") && in_network("[2001:db8::1]:443", "2001:db8::/32")
 distance_km(48.2, 16.4, 48.2, 16.4) == 0 && distance_km(48, 16, -34, 151) > 15000
 speed_kmh(48, 16, now, 49, 16, now - duration("1h")) > 100 && speed_kmh(48, 16, now, 49, 16, now) > 100000
 travel_time(1, cents - 2, "hops.csv") == duration("150s")

@@ -83,6 +83,7 @@ fn limit_matches_on_arithmetic_overflow() {
         ("given(size * size) && size * size > 1000".to_string(), &[LARGE]),
         ("price * price * price > 1000".to_string(), &[LARGE]),
         ("int(string(size) + string(size)) > 1000".to_string(), &[LARGE]),
+        ("owner.things.since(timestamp(size * size)).size() > 9".to_string(), &[LARGE]),
         // These overflow within a single row, or only when two rows are added.
         (format!("{past}.sum(t, t.size * t.size) > 1000"), &[LARGE, 1]),
         (format!("{past}.exists(t, t.size * t.size > 1000)"), &[LARGE, 1]),

@@ -314,3 +314,12 @@ fn problems_with_samples_and_default_inputs_name_the_remedy() {
         );
     }
 }
+
+#[test]
+fn overflowing_input_is_not_scored_as_missing() {
+    let policy = POLICY.replace("[\"cents\"", "[\"cents * cents\"").replace("> 0.4", "> 1");
+    let mut database =
+        Database::new(Registry::new().pack(&pack("xgboost_classifier.json", &policy)).unwrap());
+    let actions = [None, Some(4.0), Some(4e9)].map(|cents| pay(&mut database, 1, [cents, None, None, None]));
+    assert_eq!(actions, ["PASS", "PASS", "REVIEW"]);
+}

@@ -2,6 +2,7 @@
 
 use super::text::{clip, with_text_of};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use tollgate_cel::parse_ip;
 use tollgate_procedures::parameter::ValueError;
 use tollgate_schema::{
     types::Type,
@@ -43,7 +44,9 @@ impl Matching {
 
                 // The prefix length of an IPv4-mapped IPv6 address is relative to 128 bits.
                 let written_bits = if address.contains(':') { Ipv6Addr::BITS } else { Ipv4Addr::BITS };
-                let network = address_of(address).and_then(|(address, address_bits)| {
+                let network = address.trim().parse::<IpAddr>().ok().and_then(|address| {
+                    let address = address.to_canonical();
+                    let address_bits = width_of(address);
                     let bits = bits.map_or(Some(written_bits), |bits| bits.trim().parse().ok())?;
                     let bits = bits.checked_sub(written_bits - address_bits)?;
                     (bits <= address_bits).then(|| network_of(address, bits))
@@ -61,8 +64,8 @@ impl Matching {
     /// Returns the entry that a rule adds for an event value. CIDR blocks are rejected so that a caller
     /// cannot list every address by sending `0.0.0.0/0`. Long values are truncated so that they still match.
     pub fn entry_of_event(self, value: &str) -> Option<String> {
-        if self == Matching::Network && value.contains('/') {
-            return None;
+        if self == Matching::Network {
+            return parse_ip(value).map(|address| network_of(address, width_of(address)));
         }
 
         let value = match value.char_indices().nth(PREFIX_CHARACTERS_MAX) {
@@ -99,17 +102,16 @@ impl Matching {
                 let mut characters = value.char_indices().take(PREFIX_CHARACTERS_MAX);
                 characters.any(|(offset, last)| contains(&value[..offset + last.len_utf8()]))
             }
-            Matching::Network => address_of(value).is_some_and(|(address, address_bits)| {
-                (0..=address_bits).any(|bits| contains(&network_of(address, bits)))
+            Matching::Network => parse_ip(value).is_some_and(|address| {
+                (0..=width_of(address)).any(|bits| contains(&network_of(address, bits)))
             }),
         }
     }
 }
 
-/// Parses an address and returns it with its width in bits.
-fn address_of(text: &str) -> Option<(IpAddr, u32)> {
-    let address = text.trim().parse::<IpAddr>().ok()?.to_canonical();
-    Some((address, if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS }))
+/// Returns the width of an address in bits.
+fn width_of(address: IpAddr) -> u32 {
+    if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS }
 }
 
 fn network_of(address: IpAddr, bits: u32) -> String {
@@ -131,6 +133,15 @@ mod tests {
         let entries = ["::ffff:11.2.0.0/104", "::ffff:11.0.0.1", "::ffff:11.0.0.0/8", "2001:db8::1/32"];
         let entries = entries.map(|text| Matching::Network.entry(text).unwrap_or_default());
         assert_eq!(entries, ["11.0.0.0/8", "11.0.0.1/32", "", "2001:db8::/32"]);
+    }
+
+    #[test]
+    fn spelling_of_an_address_does_not_bypass_a_network_list() {
+        for value in ["10.0.0.1:80", "010.0.0.001", "[::ffff:10.0.0.1]:443"] {
+            assert!(Matching::Network.any_entry(value, |entry| entry == "10.0.0.0/8"), "{value}");
+            assert_eq!(Matching::Network.entry_of_event(value).as_deref(), Some("10.0.0.1/32"));
+        }
+        assert_eq!(Matching::Network.entry_of_event("0.0.0.0/0"), None);
     }
 
     #[test]
