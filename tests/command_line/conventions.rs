@@ -93,7 +93,7 @@ fn unprivileged_api_key_works_over_tls_with_system_trust() {
 #[test]
 fn flags_override_the_environment_and_logs_are_json() {
     let shell = "export TOLLGATE_LOG_FORMAT=text TOLLGATE_PARTITIONS=1 TOLLGATE_LISTEN_HTTP=127.0.0.1:1 \
-                 TOLLGATE_EXECUTOR=1 TOLLGATE_PORT=tcp://127.0.0.1:1 TOLLGATE_USERS_0_NAME=ann \
+                 TOLLGATE_HTTP=1 TOLLGATE_PORT=tcp://127.0.0.1:1 TOLLGATE_USERS_0_NAME=ann \
                  TOLLGATE_USERS_0_ROLES=admin TOLLGATE_USERS_0_PASSWORD=491827364550918273";
     let mut server = Server::prepare(&Settings { shell, ..Settings::default() });
     server.arguments.extend(["--log-format=json".to_string(), format!("--http-port={}", server.http.port())]);
@@ -109,7 +109,7 @@ fn flags_override_the_environment_and_logs_are_json() {
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     assert!(lines.iter().any(|line| line["message"] == "serving" && line["level"] == "INFO"), "{log}");
     assert!(lines.iter().any(|line| line["key"] == "users.0.password"), "{log}");
-    assert!(log.contains("did you mean TOLLGATE_EXECUTORS?"), "{log}");
+    assert!(log.contains("did you mean TOLLGATE_LISTEN_HTTP?"), "{log}");
     for absent in [server.credentials.password.as_str(), "TOLLGATE_PORT", "TOLLGATE_LOG_FORMAT"] {
         assert!(!log.contains(absent), "{log}");
     }

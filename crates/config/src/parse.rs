@@ -10,6 +10,10 @@ use toml::{
 
 /// Deserializes `text` with the overrides of `environment`. Errors in `text` start with `prefix`.
 pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Result<Config, String> {
+    if let Some(error) = &environment.misspelling {
+        return Err(error.clone());
+    }
+
     let mut root = DeTable::parse(text).map_err(|error| {
         format!("{prefix}line {}: {}", line_of(text, &error), describe_syntax_error(text, &error))
     })?;

@@ -38,6 +38,9 @@ pub(crate) struct Environment {
     /// One message for each variable that matches no key. These are not errors, because other programs share
     /// the environment.
     pub(crate) warnings: Vec<String>,
+    /// The error for a variable that is almost the name of a key. Ignoring it could disable a backup or
+    /// select the wrong data directory.
+    pub(crate) misspelling: Option<String>,
 }
 
 pub(crate) struct Variable {
@@ -62,7 +65,10 @@ impl Environment {
             match resolve(&[], words).filter(|path| is_table || !matches!(Shape::at(path), Shape::Section(_)))
             {
                 Some(path) => environment.variables.push(Variable { name, path, value }),
-                None => environment.warnings.push(unknown_variable(words)),
+                None => match unknown_variable(words) {
+                    Ok(warning) => environment.warnings.push(warning),
+                    Err(error) => environment.misspelling = Some(error),
+                },
             }
         }
 
@@ -132,8 +138,8 @@ pub(crate) fn spelling(key: &str) -> String {
 }
 
 /// Returns the warning for an unknown variable. It suggests a name that has the same words in another order,
-/// is spelled similarly, or adds a missing section or unit.
-fn unknown_variable(words: &str) -> String {
+/// is spelled similarly, or adds a missing section or unit. A misspelled key is an error instead.
+fn unknown_variable(words: &str) -> Result<String, String> {
     fn sorted(name: &str) -> Vec<&str> {
         let mut words: Vec<&str> = name.split('_').collect();
         words.sort_unstable();
@@ -142,6 +148,12 @@ fn unknown_variable(words: &str) -> String {
 
     let index = words.split('_').find_map(|word| word.parse().ok()).unwrap_or(0);
     let names: Vec<_> = shape::keys(&[], index).iter().map(|path| spelling(&dotted(path))).collect();
+    if let Some(name) = nearest(words, names.iter().map(String::as_str)) {
+        return Err(format!(
+            "unknown environment variable {VARIABLE_PREFIX}{words}; did you mean {VARIABLE_PREFIX}{name}?"
+        ));
+    }
+
     let known = || names.iter().map(String::as_str).chain(OTHER_VARIABLES.split(' '));
     let suggestion = known()
         .find(|name| sorted(name) == sorted(words))
@@ -152,7 +164,7 @@ fn unknown_variable(words: &str) -> String {
         None => "see docs/reference/configuration.md".to_string(),
     };
 
-    format!("unknown environment variable {VARIABLE_PREFIX}{words} is ignored; {advice}")
+    Ok(format!("unknown environment variable {VARIABLE_PREFIX}{words} is ignored; {advice}"))
 }
 
 impl Variable {

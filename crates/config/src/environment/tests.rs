@@ -124,12 +124,16 @@ fn errors_name_the_variable_without_revealing_secrets() {
 fn unknown_variables_get_a_suggestion() {
     for (name, suggestion) in [
         ("PARTITONS", "PARTITIONS"),
-        ("HTTP_LISTEN", "LISTEN_HTTP"),
         ("LISTEN__HTTP", "LISTEN_HTTP"),
-        ("HTTP", "LISTEN_HTTP"),
         ("USERS_2_PASWORD", "USERS_2_PASSWORD"),
-        ("MEMORY_BYTES", "LIMITS_MEMORY_BYTES"),
     ] {
+        let error = load("", &[&format!("{name}=1")]).unwrap_err();
+        assert!(error.contains(&format!("did you mean TOLLGATE_{suggestion}?")), "{error}");
+    }
+
+    for (name, suggestion) in
+        [("HTTP_LISTEN", "LISTEN_HTTP"), ("HTTP", "LISTEN_HTTP"), ("MEMORY_BYTES", "LIMITS_MEMORY_BYTES")]
+    {
         let warnings = load("", &[&format!("{name}=1")]).unwrap().warnings;
         assert!(warnings[0].ends_with(&format!("did you mean TOLLGATE_{suggestion}?")), "{warnings:?}");
     }
