@@ -35,7 +35,10 @@ fn snapshot_save_succeeds() {
     server.sql("INSERT INTO stations VALUES (1, 'Davis')");
     assert_eq!(render(&server.call("@Quiesce", &[])), "STATUS\n  0\n");
 
-    let saved = server.call_strings("@SnapshotSave", &["/tmp", "nonce", "1"]).into_first_table();
+    let rejected = render(&server.call_strings("@SnapshotSave", &["/tmp", "nonce", "1"]));
+    assert!(rejected.starts_with("GRACEFUL_FAILURE") && rejected.contains("tollgate backup"), "{rejected}");
+
+    let saved = server.call("@SnapshotSave", &[]).into_first_table();
     assert_eq!(saved.text(&saved.rows[0], "RESULT"), Some("SUCCESS"));
 
     let status = server.call_strings("@Statistics", &["SNAPSHOTSTATUS"]).into_first_table();

@@ -284,7 +284,7 @@ impl AsyncProcedure {
             AsyncProcedure::SnapshotSave => {
                 caller
                     .begin_change("@SnapshotSave".to_string())
-                    .around(operations::snapshot_save(state, request))
+                    .around(operations::snapshot_save(state, request, call.params))
                     .await
             }
         }

@@ -14,7 +14,7 @@ use tollgate_node::{
     },
     runtime::snapshot_thread::SnapshotFailure,
 };
-use tollgate_schema::codec::status::Status;
+use tollgate_schema::codec::{ParamReader, status::Status};
 
 /// Pauses or resumes writes. A pause lasts until writes are resumed or all nodes have stopped.
 pub(super) fn pause(context: &SystemContext, pause: bool) {
@@ -50,12 +50,19 @@ pub(super) async fn quiesce(
     outcome.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
 }
 
-/// Takes a snapshot and waits for it to complete. The call's parameters are ignored, because snapshots are
-/// always written to the data directory.
+/// Takes a snapshot and waits for it to complete. Snapshots are always written to the data directory, so a
+/// call that names a destination fails. Its caller would otherwise rely on a backup that does not exist.
 pub(super) async fn snapshot_save(
     state: &Arc<SystemState>,
     request: &RequestContext,
+    params: &[u8],
 ) -> Result<ResultTables, SystemError> {
+    if ParamReader::new(params).is_ok_and(|params| params.total() > 0) {
+        let text = "@SnapshotSave cannot write to a path; use `tollgate backup`, or omit the parameters to \
+                    write a snapshot to the data directory";
+        return Err(SystemError { status: Status::GracefulFailure, text: text.to_string() });
+    }
+
     let context = state.context.clone();
     let outcome = request.run(Lane::Query, move || context.snapshots.take()).await?;
     if let Err(error @ SnapshotFailure::Stopped) = outcome {
