@@ -44,7 +44,7 @@ struct Comparison {
     /// DDL file with the complete target schema
     #[arg(value_parser = options::path())]
     file: PathBuf,
-    /// Drop objects that are not in the file, including their data
+    /// Drop objects that are not in the file, including their data, and allow shorter TTLs
     #[arg(long)]
     drop: bool,
     #[command(flatten)]
@@ -64,7 +64,13 @@ impl Schema {
             }
             Command::Apply(comparison) => {
                 let mut connection = comparison.server.connect()?;
-                if let Some(text) = comparison.statements(&mut connection)? {
+                if let Some(Plan { text, breaking_changes }) = comparison.statements(&mut connection)? {
+                    ensure!(
+                        comparison.drop || breaking_changes.is_empty(),
+                        "schema not changed: {}; if you intend this, use --drop",
+                        breaking_changes.join("; ")
+                    );
+
                     let response = connection.call("@AdHoc", &[text.as_str().into()])?;
                     ensure!(response.is_success(), "schema not changed: {}", response.status_text);
                     eprintln!("schema updated");
@@ -76,9 +82,15 @@ impl Schema {
     }
 }
 
+/// The statements of a migration, and their effects that need confirmation.
+struct Plan {
+    text: String,
+    breaking_changes: Vec<String>,
+}
+
 impl Comparison {
     /// Prints and returns the migration statements. Returns `None` if there is nothing to change.
-    fn statements(&self, connection: &mut Connection) -> Result<Option<String>> {
+    fn statements(&self, connection: &mut Connection) -> Result<Option<Plan>> {
         let source = schema_file(&self.file)?;
         let mut target = Catalog::default();
         let warnings = source.extend(&mut target).map_err(|(file, error)| anyhow!("{file}: {error}"))?;
@@ -86,7 +98,7 @@ impl Comparison {
             eprintln!("warning: {}", sanitized(&format!("{file}: {warning}")));
         }
 
-        let mut current = fetch_schema(connection)?;
+        let current = fetch_schema(connection)?;
         let migration = ddl::migration(&current, &target, self.drop);
         if !migration.retained.is_empty() {
             let hint = if self.drop { "" } else { " without --drop" };
@@ -99,7 +111,9 @@ impl Comparison {
 
         let text = migration.statements.join("\n");
         print_line(&text)?;
-        ddl::change(&mut current, &text).context("the server would reject these statements")?;
-        Ok(Some(text))
+
+        let mut after = current.clone();
+        ddl::change(&mut after, &text).context("the server would reject these statements")?;
+        Ok(Some(Plan { text, breaking_changes: ddl::breaking_changes(&current, &after).collect() }))
     }
 }

@@ -22,8 +22,9 @@ async function spend(node, wallet, cents) {
 }
 
 /** Saves a draft with another spending limit, and with one test that expects 350.00 to pass. */
-async function saveDraft(node, limit, name = "default") {
+async function saveDraft(node, limit, name = "default", edit = (text) => text) {
   const { files, ruleset: base } = await activePack(node);
+  for (const file of Object.keys(files)) files[file] = edit(files[file]);
   files["spends.toml"] = files["spends.toml"].replace("50000", limit);
   files["spends.test.toml"] = `[[case]]\nname = "a usual spend"\n[[case.event]]\nat = "2026-03-02 10:00:00"
 body = { wallet_id = "w", spend_id = "s", cents = 35000, payee_id = "p" }\nexpect.action = "PASS"`;
@@ -120,6 +121,20 @@ const checks = {
     await page.getByRole("deletion").getByText("60", { exact: true }).waitFor();
     assert(await button(page, "Deploy…").isDisabled());
     await close(["412", "503"]);
+  },
+
+  async "a breaking change must be confirmed"() {
+    const node = await support.tollgate({ keys: KEYS });
+    await spend(node, "hal", 300);
+    await saveDraft(node, "40000", "default", (text) => text.replaceAll("heat", "warmth"));
+    const { page, close } = await open(node, "release/wallet");
+    const dialog = await key(page, "d");
+    await submit(page, "deploy wallet --author ann");
+    await dialog.getByRole("alert").getByText("wallet.heat was removed").waitFor();
+    await dialog.getByLabel("Allow breaking changes").check();
+    await submit(page, "deploy wallet --allow-breaking-changes --author ann");
+    await support.until(async () => (await activePack(node)).files["spends.toml"].includes("warmth"));
+    await close(["409", "503"]);
   },
 
   async "four-eyes mode requires a second user's approval"() {

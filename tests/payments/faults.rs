@@ -203,7 +203,8 @@ impl Database {
     /// Deploys a version, after a first attempt during which the nodes in `killed` die.
     fn deploy(&mut self, version: i64, killed: &[usize]) {
         let path = format!("/api/v1/packs/{PACK}");
-        let body = json!({ "files": Json::from_iter(self.versions.files(version)) });
+        let files = Json::from_iter(self.versions.files(version));
+        let body = json!({ "files": files, "allow_breaking_changes": true });
         let sent_us = now_us();
 
         self.kill_during(killed, &path, &body);

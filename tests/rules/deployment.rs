@@ -409,7 +409,10 @@ fn idempotency_key_survives_switching_between_single_and_multi_partition_rules()
     let mut payments = 0;
 
     for rules in [&local, &wide, &local] {
-        deploy_ok(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", rules)], None);
+        let files = json!({ "schema.sql": SCHEMA, "limit.toml": rules });
+        let request = json!({ "files": files, "allow_breaking_changes": true });
+        server.post_ok("/api/v1/packs/limits", &request.to_string());
+
         payments += 8;
         for payment in 0..payments {
             let body = json!({ "user_id": format!("u{payment}"), "payment_id": payment, "amount": 1 });

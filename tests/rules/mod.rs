@@ -2,6 +2,7 @@
 //! hostile input.
 
 mod assessment;
+mod breaking_changes;
 mod card_numbers;
 mod cards;
 mod deployment;

@@ -145,14 +145,16 @@ impl LeaderTasks {
         let timestamp_us = schemas_timestamp_us(core);
         self.had_older_files.store(timestamp_us.is_none(), Relaxed);
 
-        let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;
+        let apply = |given_us| {
+            core.schema_changes.apply_startup_schemas(given_us, core.config.allow_breaking_changes)
+        };
+        let applied = apply(timestamp_us).await;
         if let Ok(before) = &applied {
             self.security.record_file_changes(before);
         }
         let outcome = applied.map(drop).context(INCOMPATIBLE_SCHEMAS);
         if !self.tolerate(leader_epoch, "the schema was not changed", outcome)? {
-            let before =
-                core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
+            let before = apply(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
 

@@ -139,14 +139,64 @@ pub fn declare_except(
 
 /// Returns warnings about possibly unintended effects of a schema change.
 pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
-    moved_columns(before, after).chain(shorter_ttls(before, after))
+    moved_columns(before, after).chain(shorter_ttls(before, after)).chain(emptied_views(before, after))
 }
 
-/// Warns about new or shortened TTLs, because a mistyped TTL deletes rows irreversibly.
+/// Describes the effects of a schema change that delete data or send it to other columns without an error.
+pub fn breaking_changes(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    displaced_columns(before, after).chain(shorter_ttls(before, after)).chain(emptied_views(before, after))
+}
+
+/// Reports columns that were reordered or appear to be renamed. Merely inserting a column is safe, because
+/// positional inserts then fail for lack of a value.
+fn displaced_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    after.tables.iter().filter(|table| !table.is_internal() && !table.is_view()).filter_map(|table| {
+        let earlier = before.table(before.find(&table.name)?);
+        let kept = earlier.visible().iter().filter_map(|old| Some((old, table.column(&old.name)?)));
+
+        // A column that the declaration no longer lists is retained as an added column.
+        let omitted = kept.clone().find(|(old, index)| old.added == 0 && table.columns[*index].added > 0);
+        let new = table.visible().iter().find(|new| earlier.column(&new.name).is_none());
+        if let Some(((old, _), new)) = omitted.zip(new) {
+            return Some(format!(
+                "{} declares {} instead of {}: if you renamed the column, its values do not carry over",
+                table.name, new.name, old.name
+            ));
+        }
+
+        (!kept.is_sorted_by_key(|(_, index)| index)).then(|| {
+            format!(
+                "the column order of {} changed: values passed by position go to other columns",
+                table.name
+            )
+        })
+    })
+}
+
+/// Reports views over streams that are recreated. Their groups cannot be computed again.
+fn emptied_views(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    before.tables.iter().filter(|table| !table.is_internal()).filter_map(|table| {
+        let TableKind::View(view) = &table.kind else { return None };
+        let name = &table.name;
+        let is_emptied = before.table(view.source).is_stream() && before.find(name) != after.find(name);
+        is_emptied
+            .then(|| format!("view {name} over a stream changed: its groups will be permanently deleted"))
+    })
+}
+
+/// Warns about new, moved or shortened TTLs, because a mistyped TTL deletes rows irreversibly.
 fn shorter_ttls(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     after.tables.iter().filter(|table| !table.is_internal()).filter_map(|table| {
         let earlier = before.table(before.find(&table.name)?);
         let ttl = table.ttl.as_ref()?;
+        let column = &table.columns[ttl.column].name;
+        if earlier.ttl.as_ref().is_some_and(|old| earlier.columns[old.column].name != *column) {
+            return Some(format!(
+                "the TTL of {} moved to {column}: rows with older values will be permanently deleted",
+                table.name
+            ));
+        }
+
         let is_shorter = earlier.ttl.as_ref().is_none_or(|earlier| ttl.period_us < earlier.period_us);
 
         is_shorter.then(|| {
@@ -343,6 +393,29 @@ mod tests {
             });
         let changes = [(&none, &long), (&long, &short), (&long, &long), (&short, &long), (&long, &none)];
         assert_eq!(changes.map(|(before, after)| change_warnings(before, after).count()), [1, 1, 0, 0, 0]);
+    }
+
+    #[test]
+    fn changes_that_lose_or_misplace_data_are_breaking() {
+        let ddl = "CREATE TABLE t (at TIMESTAMP NOT NULL, born TIMESTAMP NOT NULL, a INT, b INT)
+            USING TTL 9 DAYS ON COLUMN at;
+            CREATE STREAM s PARTITION ON COLUMN k (k INT NOT NULL);
+            CREATE VIEW v AS SELECT k, COUNT(*) FROM s GROUP BY k;";
+        let before = catalog(ddl);
+
+        for (from, to, expected) in [
+            ("9 DAYS", "9 HOURS", "shortened"),
+            ("COLUMN at", "COLUMN born", "moved to BORN"),
+            ("a INT, b INT", "b INT, a INT", "column order"),
+            ("b INT", "c INT", "C instead of B"),
+            ("FROM s", "FROM s WHERE k > 0", "view V"),
+            ("9 DAYS", "10 DAYS", ""),
+            ("a INT", "a INT, c INT", ""),
+        ] {
+            let after = declare(&before, &catalog(&ddl.replace(from, to)), &declarations(&before)).unwrap();
+            let found = String::from_iter(breaking_changes(&before, &after));
+            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{to}: {found}");
+        }
     }
 
     #[test]

@@ -26,7 +26,9 @@ mod tokens;
 
 pub(crate) use check::shorten_name;
 pub use compare::difference;
-pub use declare::{Declarations, change_warnings, declarations, declare, declare_except, topic_key};
+pub use declare::{
+    Declarations, breaking_changes, change_warnings, declarations, declare, declare_except, topic_key,
+};
 pub use error::{DdlError, DdlErrorKind, DdlWarning, Position, Result};
 pub use migration::{Migration, migration};
 pub use render::{column_text, pack_text, public_statements, render, table_clauses, table_text};

@@ -141,6 +141,9 @@ pub(super) struct Deploy {
     /// Deploy without running the pack's test cases; the deployment history records this
     #[arg(long)]
     skip_tests: bool,
+    /// Deploy even if that deletes or orphans stored data, as a shorter TTL or a renamed ledger does
+    #[arg(long)]
+    allow_breaking_changes: bool,
     /// Reactivate rules that a guard has demoted
     #[arg(long)]
     reinstate: bool,
@@ -252,6 +255,7 @@ impl Deploy {
             bases: Some(pull::bases(&self.local.directory)?),
             force: self.force,
             skip_tests: self.skip_tests,
+            allow_breaking_changes: self.allow_breaking_changes,
         };
         let result: DeployResult =
             self.local.api.post(&self.local.path(&[]), &request).map_err(unknown_outcome)?;

@@ -5,24 +5,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cel::{Operand, format_duration};
 use tollgate_schema::catalog::TableId;
 
-/// Returns the warnings for replacing `policies` with `after`.
+/// Returns the warnings for replacing `policies` with `after`, including the breaking changes.
 pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
-    let state_warnings = lost_timers(policies, after)
-        .chain(renamed_actions(policies, after))
-        .chain(changed_ledgers(policies, after))
-        .chain(changed_lists(policies, after))
-        .chain(multi_partition_warnings(policies, after));
-
-    orphaned_decisions(policies, after)
-        .chain(changed_inputs(policies, after))
-        .chain(state_warnings)
-        .chain(ignored_initial_entries(policies, after))
+    breaking_changes(policies, after)
+        .chain(changed_inputs(policies, after, false))
+        .chain(multi_partition_warnings(policies, after))
         .collect()
 }
 
-fn changed_inputs(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
-    policies.iter().filter_map(|old| {
-        let columns = after.get(&old.id.pack, &old.id.name)?.event.changed_inputs(&old.event)?;
+/// Describes the changes after which rules lose or misread stored state. They require the user's consent.
+pub fn breaking_changes(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
+    orphaned_decisions(policies, after)
+        .chain(changed_inputs(policies, after, true))
+        .chain(lost_timers(policies, after))
+        .chain(renamed_actions(policies, after))
+        .chain(changed_ledgers(policies, after))
+        .chain(changed_lists(policies, after))
+        .chain(ignored_initial_entries(policies, after))
+}
+
+/// Returns whether `new` computes the event ID, an entity key or the column of a list differently.
+fn changes_keys(old: &Policy, new: &Policy) -> bool {
+    let positions = old.sources.entities.iter().map(|entity| entity.value).chain(old.event.id);
+    let keys = positions.filter_map(|position| old.event.names.get(position));
+    keys.chain(old.sources.lists.iter().map(|list| &list.column))
+        .any(|column| new.event.computes_differently(&old.event, column))
+}
+
+/// Returns a warning for each policy with changed inputs. `of_keys` selects either the policies whose keys
+/// are affected or the others, where a change such as a new exchange rate is routine.
+fn changed_inputs(policies: &Policies, after: &Policies, of_keys: bool) -> impl Iterator<Item = String> {
+    policies.iter().filter_map(move |old| {
+        let new = after.get(&old.id.pack, &old.id.name).filter(|new| changes_keys(old, new) == of_keys)?;
+        let columns = new.event.changed_inputs(&old.event)?;
         Some(format!(
             "{} now computes {columns} differently: stored events and list entries keep their values, so \
              windows, lists and retries may not match them",

@@ -149,10 +149,14 @@ impl EventTable {
 
     /// Returns a comma-separated list of the columns that `before` computes differently, if there are any.
     pub fn changed_inputs(&self, before: &EventTable) -> Option<String> {
-        let fingerprint = |event: &EventTable, name: &str| Some(event.assignment_of(name)?.fingerprint);
         let names = self.names.iter().map(String::as_str);
-        let changed =
-            Vec::from_iter(names.filter(|name| fingerprint(self, name) != fingerprint(before, name)));
+        let changed = Vec::from_iter(names.filter(|name| self.computes_differently(before, name)));
         (!changed.is_empty()).then(|| changed.join(", "))
+    }
+
+    /// Returns whether the expression of `column`, or a file that it reads, differs in `before`.
+    pub(crate) fn computes_differently(&self, before: &EventTable, column: &str) -> bool {
+        let fingerprint = |event: &EventTable| Some(event.assignment_of(column)?.fingerprint);
+        fingerprint(self) != fingerprint(before)
     }
 }

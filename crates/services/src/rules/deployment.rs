@@ -8,7 +8,7 @@ use tollgate_casework::decisions::RulesetFind;
 use tollgate_node::{
     calls::{
         models,
-        schema_change::{Applied, SchemaRejection, run_in_background},
+        schema_change::{Applied, SchemaRejection, breaking_changes, run_in_background},
         system,
     },
     security::{Caller, subject},
@@ -57,6 +57,8 @@ pub struct DeployRequest {
     pub working_copy: Option<WorkingCopy>,
     /// Whether to deploy without running the pack's test cases.
     pub skips_tests: bool,
+    /// Whether the deployment may delete or orphan stored data.
+    pub allows_breaking_changes: bool,
     /// The pending deployment that this request activates.
     pub resumes: Option<PendingDeployment>,
 }
@@ -179,6 +181,17 @@ impl DeployRequest {
             )?;
         }
         Ok(())
+    }
+
+    /// Rejects breaking changes unless the user has allowed them. A rollback is exempt, because it can be
+    /// urgent and leaves tables unchanged. A pending deployment was checked when it was requested.
+    fn check_breaking(&self, registry: &Registry, change: &SchemaChange) -> Result<(), SchemaRejection> {
+        if self.allows_breaking_changes || self.terms.is_rollback || self.resumes.is_some() {
+            return Ok(());
+        }
+
+        let found = breaking_changes(registry.catalog(), registry.policies(), change);
+        found.map_or(Ok(()), |changes| Err(SchemaRejection::Breaking(changes)))
     }
 
     /// Returns the request to store if the rules must wait.
@@ -311,6 +324,7 @@ impl DeployRequest {
             if let Some(caller) = &self.caller {
                 caller.check_schema_change(registry.catalog(), change.after())?;
             }
+            self.check_breaking(registry, &change)?;
 
             // The other guards are resolved again at the activation, which starts their period.
             let request = self.deferrable(guards::with_guards(pack.clone(), &guards), &change, false);
@@ -410,7 +424,8 @@ impl DeployRequest {
             self.check(&registry, &pack.name)?;
             let change_by =
                 if self.terms.is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-            change_by(&registry, &pack, 0)?;
+            let (change, _) = change_by(&registry, &pack, 0)?;
+            self.check_breaking(&registry, &change)?;
 
             let proposer = serde_json::json!(self.caller.as_ref().and_then(Caller::identity));
             let history_entry = self.history_entry(&pack, DeploymentKind::Proposal);

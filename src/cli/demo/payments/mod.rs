@@ -109,6 +109,7 @@ impl PaymentsDemo {
             create_data_dir: true,
             listen,
             packs: vec![pack_dir.clone()],
+            allow_breaking_changes: true,
             ..Config::default()
         };
 

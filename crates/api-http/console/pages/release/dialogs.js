@@ -47,7 +47,7 @@ async function send(
 }
 
 /** Deploys the files. A guard first needs each rule's decline rate over all retained history. */
-async function deploy(props, { guard: lasts, skip_tests }, values, { signal, onProgress }) {
+async function deploy(props, { guard: lasts, ...overrides }, values, { signal, onProgress }) {
   const body = { files: { ...props.files, ...props.tests.data?.files }, reinstate: props.reinstate };
   if (lasts) {
     const { guards } = await runWhenIdle(packPath(props.pack.pack, "backtest"), body, signal, onProgress);
@@ -55,7 +55,7 @@ async function deploy(props, { guard: lasts, skip_tests }, values, { signal, onP
     if (Object.keys(guards).length === 0) throw new Failure("rejected", problem);
     body.guard = { lasts, rules: guards };
   }
-  if (!signal.aborted) await send(props, [], { ...body, skip_tests }, values);
+  if (!signal.aborted) await send(props, [], { ...body, ...overrides }, values);
 }
 
 /** The backtest of the files in a dialog. It runs unless the page already has its result. */
@@ -74,12 +74,25 @@ function ImpactSection({ pack, backtest }) {
 function ActivationDialog({ candidate, guard, children, ...dialog }) {
   const { pack, backtest, tests, reinstate, onClose } = candidate;
   const [skip_tests, setSkipsTests] = useState(false);
+  const [isBreaking, setBreaking] = useState(false);
+  const [allow_breaking_changes, setAllowsBreaking] = useState(false);
   const hasPassed = tests.data?.cases?.every((test) => !test.failure);
-  const options = (values) => ({ guard, reinstate, "skip-tests": skip_tests, ...authorOptions(values) });
+  const options = (values) => ({
+    guard,
+    reinstate,
+    "skip-tests": skip_tests,
+    "allow-breaking-changes": allow_breaking_changes,
+    ...authorOptions(values),
+  });
+  const onSubmit = (values, work) =>
+    deploy(candidate, { guard, skip_tests, allow_breaking_changes }, values, work).catch((failure) => {
+      if (failure.code === "breaking_change") setBreaking(true);
+      throw failure;
+    });
   return html`<${FormDialog} ...${dialog} wide needsAuthor onClose=${onClose}
     disabled=${backtest.isRunning || !(hasPassed || skip_tests)}
     command=${(values) => command(["deploy", pack.pack], options(values))}
-    onSubmit=${(values, work) => deploy(candidate, { guard, skip_tests }, values, work)}>
+    onSubmit=${onSubmit}>
     <${Tests} tests=${tests} />
     ${
       (!hasPassed || skip_tests) &&
@@ -88,6 +101,11 @@ function ActivationDialog({ candidate, guard, children, ...dialog }) {
     }
     <${ImpactSection} ...${candidate} />
     <div class="grid-2"><${Reason} />${children}</div>
+    ${
+      isBreaking &&
+      html`<${Checkbox} label="Allow breaking changes" checked=${allow_breaking_changes}
+      onChange=${setAllowsBreaking} hint="A rollback does not restore deleted data." />`
+    }
   <//>`;
 }
 
