@@ -619,7 +619,7 @@ fn reported_name(table: &TableDef) -> Option<&str> {
     match table.decision_table() {
         Some(DecisionTable::ReviewTimes) => Some("TOLLGATE_REVIEWS"),
         Some(kind) => Some(kind.name()),
-        None if table.name == "TOLLGATE_ACTIVE_LEDGERS" => None,
+        None if matches!(table.name.as_str(), "TOLLGATE_ACTIVE_LEDGERS" | "TOLLGATE_RELABELED") => None,
         None => Some(&table.name),
     }
 }
