@@ -72,6 +72,18 @@ pub(super) fn decide(database: &mut Database, size: i64) -> (String, Json) {
 }
 
 #[test]
+fn rules_see_the_event_as_it_is_stored() {
+    let mut pack = pack_of(&["price >= 100"]);
+    pack.files[0].1 = pack.files[0].1.replace("DECIMAL", "PG_CATALOG.NUMERIC(10, 2)");
+    let mut database = running(&pack);
+
+    for (price, action) in [("99.994", "PASS"), ("99.995", "STOP")] {
+        let result = database.call("things", (1, Value::Null, 1, price, "kind")).unwrap();
+        assert_eq!(result.get::<String>("action"), action, "{price}");
+    }
+}
+
+#[test]
 fn limit_matches_on_arithmetic_overflow() {
     const LARGE: i64 = 4_000_000_000;
 

@@ -572,6 +572,10 @@ fn values(table: &TableDef, id: TableId, supplied: &[usize], time: usize) -> Eve
         types.push((Type::Timestamp, false));
     }
 
+    let rounded = columns().map(ColumnDef::declared_type).enumerate().filter(|(value, declared)| {
+        declared.is_restricted() && !matches!(declared.storage, Type::Varchar { .. }) && !is_now(value)
+    });
+
     EventColumns {
         table: EventTable {
             table: id,
@@ -579,6 +583,7 @@ fn values(table: &TableDef, id: TableId, supplied: &[usize], time: usize) -> Eve
             column_names: table.visible().iter().map(name).collect(),
             parameters: parameters.collect(),
             bounds: vec![InputBounds::default(); supplied.len()],
+            rounded: rounded.collect(),
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: supplied_time.unwrap_or(supplied.len()),

@@ -112,15 +112,33 @@ pub(crate) fn read_event(
     identify(table, values, now_us)
 }
 
-/// Validates the time and the ID of an event, and returns the time.
+/// Rounds values as their columns do, so that rules see the same event now and in later histories.
+#[inline(never)]
+fn round(table: &EventTable, values: &mut [Value]) -> Result<(), ParameterError> {
+    for &(position, declared) in &table.rounded {
+        let invalid = |reason: String| ParameterError::value(&table.names[position], position, reason);
+        let value = &mut values[position];
+        if !value.is_null() {
+            *value = declared.assign(value).map_err(|error| invalid(error.to_string()))?;
+            table.bounds[position].check(value).map_err(|error| invalid(error.to_string()))?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Rounds the values of an event, validates its time and ID, and returns the time.
 #[inline(always)]
-pub(super) fn check_time_and_id(
+pub(super) fn finish_values(
     table: &EventTable,
     values: &mut [Value],
     now_us: i64,
 ) -> Result<i64, ParameterError> {
     debug_assert_eq!(values.len(), table.names.len(), "the event has one value per name");
 
+    if !table.rounded.is_empty() {
+        round(table, values)?;
+    }
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);
     }
@@ -145,7 +163,7 @@ pub(super) fn identify(
     mut values: Vec<Value>,
     now_us: i64,
 ) -> Result<Event, ParameterError> {
-    let at_us = check_time_and_id(table, &mut values, now_us)?;
+    let at_us = finish_values(table, &mut values, now_us)?;
     let id = table.id.and_then(|id| with_text_of(&values[id], |text| table.decision_id(text)));
     Ok(Event { values, at_us, id })
 }

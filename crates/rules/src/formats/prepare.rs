@@ -69,7 +69,7 @@ pub fn values(
     }
 
     values.resize(table.names.len(), Value::Null);
-    let at_us = event_parameters::check_time_and_id(table, &mut values, now_us)?;
+    let at_us = event_parameters::finish_values(table, &mut values, now_us)?;
     Ok((values, at_us))
 }
 

@@ -11,6 +11,7 @@ use super::{
 use tollgate_procedures::parameter::{Parameter, ValueError};
 use tollgate_schema::{
     catalog::{TableId, Ttl},
+    refinement::DeclaredType,
     types::{Type, VARCHAR_DEFAULT},
     value::{Value, convert, parse_boolean},
 };
@@ -27,6 +28,8 @@ pub struct EventTable {
     pub unknown_fields: UnknownFields,
     /// The bounds of each parameter.
     pub bounds: Vec<InputBounds>,
+    /// The parameters whose columns round them, such as `NUMERIC(10, 2)`.
+    pub(crate) rounded: Vec<(usize, DeclaredType)>,
     /// The indexes of tokenized parameters.
     pub tokens: Vec<usize>,
     /// The defaults for omitted parameters.
