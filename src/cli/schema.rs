@@ -22,8 +22,7 @@ pub(super) struct Schema {
 }
 
 const EXAMPLES: &str = "\
-Objects are matched by name, so a rename is treated as a drop and a create. Statements in the file that
-write rows are ignored.
+Objects are matched by name, so a rename is treated as a drop and a create.
 Examples:
   tollgate schema show > shop.sql
   tollgate schema diff shop.sql
@@ -36,7 +35,13 @@ enum Command {
     /// Print the statements that `apply` would run; exits with code 1 if there are any
     Diff(Comparison),
     /// Migrate the server to the file's schema in one atomic change
-    Apply(Comparison),
+    Apply {
+        #[command(flatten)]
+        comparison: Comparison,
+        /// Ignore the statements in the file that write rows, instead of failing
+        #[arg(long)]
+        skip_seed_data: bool,
+    },
 }
 
 #[derive(Args)]
@@ -62,7 +67,13 @@ impl Schema {
                     return Ok(ExitCode::FAILURE);
                 }
             }
-            Command::Apply(comparison) => {
+            Command::Apply { comparison, skip_seed_data } => {
+                ensure!(
+                    skip_seed_data || schema_file(&comparison.file)?.row_statements().is_empty(),
+                    "schema not changed: the file has statements that write rows; use --skip-seed-data, \
+                     and run them with `tollgate sql`"
+                );
+
                 let mut connection = comparison.server.connect()?;
                 if let Some(Plan { text, breaking_changes }) = comparison.statements(&mut connection)? {
                     ensure!(

@@ -21,11 +21,15 @@ const FILES: [(&str, &str); 2] = [("schema.sql", SCHEMA), ("pay.toml", POLICY)];
 fn deployment_requires_confirmation() {
     let server = Server::with(&Settings::default());
     deploy_ok(&server, "shop", &FILES, None);
+    let suppression = json!({ "holder": "ann", "rules": ["hot"], "lasts": "1d" });
+    server.post_ok("/api/v1/packs/shop/policies/pay/suppress", &suppression);
 
     let mut files = FILES.map(|(name, text)| (name, text.to_string()));
     for (from, to, effect) in [
         ("9 DAYS", "2 DAYS", Some("TTL of PAYS")),
         ("heat", "warmth", Some("ledger shop.heat")),
+        ("hot", "warm", Some("shop.pay.hot was renamed")),
+        ("'warm'", "'tepid'", None),
         ("lower", "upper", Some("computes who")),
         ("* 2", "* 3", None),
     ] {

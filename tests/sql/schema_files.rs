@@ -153,6 +153,17 @@ fn sqlcmd_file_seeds_rows_once() {
         .expect("the task runs in every partition");
     ad_hoc::rows(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
     assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
+
+    // Statements that would never run are errors.
+    let file = directory.with_file_name("tills.sql");
+    let output = server.command(&["schema", "apply", file.to_str().unwrap()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("--skip-seed-data"), "{output:?}");
+
+    server.kill();
+    write("rows.sql", "INSERT INTO shops VALUES (2, 'Linz');");
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
+    assert!(server.log().contains("rows.sql have changed"), "{}", server.log());
 }
 
 const CUSTOM_CARDS: &str = "CREATE TABLE cards (id INTEGER NOT NULL, colour VARCHAR(9), PRIMARY KEY (id));

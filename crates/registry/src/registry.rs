@@ -475,6 +475,11 @@ impl Registry {
         registry.schema(&pack.name, &pack_schema::ddl_of_rules(pack), [])
     }
 
+    /// Returns the sources of the schemas that contain seed rows.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &ddl::Source> {
+        self.schemas.iter().filter_map(|schema| schema.source.as_deref())
+    }
+
     /// Returns the sources of the new schemas that contain seed rows. A schema is new if none of its tables
     /// exist in `data`. A schema without tables counts as new if the schema before it is new.
     pub(crate) fn new_sources(&self, data: &Catalog) -> Vec<&ddl::Source> {

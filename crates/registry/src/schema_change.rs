@@ -586,7 +586,7 @@ impl Task for CollectReplaced {
 }
 
 /// Returns the declarations that were last applied from the schema files.
-fn stored_declarations(store: &Store) -> Declarations {
+pub(crate) fn stored_declarations(store: &Store) -> Declarations {
     let catalog = store.catalog();
     let Some(table) = catalog.find(DECLARATIONS) else { return Declarations::new() };
     let rows = store.scan(table).map(|row| decode_row(catalog.table(table), row.row()));

@@ -1,8 +1,11 @@
 //! Seed rows that a schema file writes with EXEC or with DML such as INSERT. They are written in the
 //! transaction that first creates the file's tables, so they are applied atomically and at most once. Later
-//! startups ignore them.
+//! startups only check that they are unchanged.
 
-use crate::registry::{RegisteredProcedure, Registry};
+use crate::{
+    registry::{RegisteredProcedure, Registry},
+    schema_change::stored_declarations,
+};
 use std::collections::BTreeSet;
 use tollgate_procedures::{
     abort::Abort,
@@ -21,6 +24,28 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::Store;
+
+/// Returns the key under which the declarations record a file's seed statements, if it has any.
+pub(crate) fn declaration_key(source: &ddl::Source) -> Option<String> {
+    let statements = Vec::from_iter(source.row_statements().into_iter().map(|statement| statement.text));
+    let hash = xxhash_rust::xxh3::xxh3_64(statements.join(";").as_bytes());
+    (!statements.is_empty()).then(|| format!("seed data {hash:016x}"))
+}
+
+/// Describes the first file whose seed statements have changed since the last start and will not run.
+/// `store` must belong to the first partition.
+pub fn ignored_change(registry: &Registry, store: &Store) -> Option<String> {
+    let new = registry.new_sources(store.catalog()).into_iter().filter_map(declaration_key);
+    let known = BTreeSet::from_iter(stored_declarations(store).into_keys().chain(new));
+
+    let is_changed = |source: &&ddl::Source| declaration_key(source).is_some_and(|key| !known.contains(&key));
+    let source = registry.sources().find(is_changed)?;
+    let (file, _) = source.locate(source.row_statements()[0].at);
+    Some(format!(
+        "the seed statements of {file} have changed, but they run only when its tables are created; run the \
+         new ones with `tollgate sql`"
+    ))
+}
 
 /// Writes the seed rows of every schema that has no tables in `before`. `after` is the current catalog.
 /// Returns warnings about skipped statements.

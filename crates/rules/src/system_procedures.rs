@@ -47,6 +47,7 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
             key_footprint(policies.find(&call.policy).ok()?.sources.entities.first()?, ring, &call.holder)
         }),
         with_policies(policies, suppression::list).read_only(),
+        with_policies(policies, suppression::list_rules).read_only(),
         with_policies(policies, timers::fire),
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),

@@ -49,6 +49,7 @@ use tollgate_rules::{
     deploy::{change_warnings, deployments::DeploymentProgress},
     model::Ruleset,
     model_store::ModelSet,
+    runtime::suppression,
     tiering,
 };
 use tollgate_scalar::{
@@ -571,9 +572,17 @@ impl SchemaChanges {
 
 /// Describes the stored data that a change from files would delete, or that rules would no longer find.
 /// Unlike DDL statements, files only imply these effects, so the user must confirm them.
-pub fn breaking_changes(before: &Catalog, policies: &Policies, change: &SchemaChange) -> Option<String> {
+pub fn breaking_changes(
+    before: &Catalog,
+    policies: &Policies,
+    suppressed_rules: &[String],
+    change: &SchemaChange,
+) -> Option<String> {
     let mut found = Vec::from_iter(ddl::breaking_changes(before, change.after()));
-    found.extend(change_warnings::breaking_changes(policies, &change.after().policies()));
+    let after = change.after().policies();
+    found.extend(change_warnings::breaking_changes(policies, &after));
+    found.extend(change_warnings::renamed_rules(policies, &after, suppressed_rules));
+
     (!found.is_empty()).then(|| format!("breaking changes:\n- {}", found.join("\n- ")))
 }
 
@@ -888,10 +897,12 @@ struct StartupTask {
 impl StartupTask {
     fn reject_breaking_changes(
         &self,
-        store: &Store,
+        stores: &[&mut Store],
         change: &SchemaChange,
         given_us: i64,
     ) -> Result<(), Abort> {
+        let store = &*stores[0];
+
         // Deferred packs are not part of `change`, and are not checked again at their activation.
         let mut complete = None;
         if change.deferred().next().is_some() {
@@ -900,7 +911,13 @@ impl StartupTask {
         }
 
         let policies = CompiledCatalog::from(store.catalog().clone()).policies();
-        match breaking_changes(store.catalog(), &policies, complete.as_ref().unwrap_or(change)) {
+        let suppressed = suppression::suppressed_rules(&policies, stores, clock::wall_us());
+        let found = [
+            breaking_changes(store.catalog(), &policies, &suppressed, complete.as_ref().unwrap_or(change)),
+            seed_rows::ignored_change(&self.registry, store),
+        ];
+
+        match found.into_iter().flatten().reduce(|all, next| format!("{all}\n{next}")) {
             Some(changes) => Err(Abort::Row(format!(
                 "{changes}\nIf you intend this, start once with TOLLGATE_ALLOW_BREAKING_CHANGES=true"
             ))),
@@ -922,7 +939,7 @@ impl Task for StartupTask {
         let change = SchemaChange::at_startup(&self.registry, stores[0], &builds, given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             if !self.allows_breaking_changes {
-                self.reject_breaking_changes(stores[0], &change, given_us)?;
+                self.reject_breaking_changes(stores, &change, given_us)?;
             }
 
             let scans = Vec::from_iter(stores.iter().flat_map(|store| store.disk_scans(change.after())));

@@ -8,7 +8,7 @@ use super::{
     builds::{Builds, DeployOptions},
     stored_declarations,
 };
-use crate::{registry::Registry, stored_models};
+use crate::{registry::Registry, seed_rows, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
     CompiledCatalog,
@@ -109,6 +109,10 @@ impl SchemaChange {
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
         let schemas = registry.declared();
         let mut declared = ddl::declarations(schemas);
+        declared.extend(
+            registry.sources().filter_map(seed_rows::declaration_key).map(|key| (key, String::new())),
+        );
+
         let last = stored_declarations(store);
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());

@@ -83,6 +83,38 @@ fn lost_timers(policies: &Policies, after: &Policies) -> impl Iterator<Item = St
     })
 }
 
+/// Describes the `suppressed` rules that are renamed, or whose name passes to another rule. Inserting or
+/// deleting a row of a decision table does both.
+pub fn renamed_rules(policies: &Policies, after: &Policies, suppressed: &[String]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for previous in policies.iter() {
+        let Some(next) = after.get(&previous.id.pack, &previous.id.name) else { continue };
+        let old = conditions(previous);
+        let new = conditions(next);
+
+        for name in suppressed {
+            let Some(old_condition) = old.get(name) else { continue };
+            let new_condition = new.get(name);
+            let has_moved = new.values().any(|condition| condition == old_condition);
+            let is_taken = old.values().any(|condition| Some(condition) == new_condition);
+
+            if new_condition != Some(old_condition) && (has_moved || is_taken) {
+                warnings.push(format!(
+                    "rule {name} was renamed or renumbered, and its suppressions do not follow it"
+                ));
+            }
+        }
+    }
+
+    warnings
+}
+
+/// Returns the condition of each rule, keyed by `pack.policy.rule`.
+fn conditions(policy: &Policy) -> BTreeMap<String, &str> {
+    let rules = policy.with_follow_ups().flat_map(|part| &part.logic.rules);
+    rules.map(|rule| (format!("{}.{}", policy.id.full_name, rule.name), rule.when.as_str())).collect()
+}
+
 /// Returns a warning for each action that appears to be renamed, both in decisions and in the rules that test
 /// for it.
 fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, json_message, with_text_of};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateActiveLedgers, TollgateLedgersRef},
@@ -37,6 +38,11 @@ system_call! {
         /// The holder to filter by, if any.
         holder: Option<String>,
     }
+}
+
+system_call! {
+    /// Returns the result of [`suppressed_rules`].
+    SuppressedRules("@SuppressedRules") -> Vec<String> {}
 }
 
 /// The result of replacing a holder's suppressions.
@@ -113,6 +119,31 @@ pub(crate) fn list(
     });
 
     Ok(SuppressionList { count: active.len(), suppressions: shown.collect() })
+}
+
+/// Returns the rules that an active suppression names, as `pack.policy.rule`.
+pub fn suppressed_rules(policies: &Policies, stores: &[&mut Store], now_us: i64) -> Vec<String> {
+    let mut names = Vec::new();
+    for policy in policies.iter() {
+        let table = policy.sources.system_tables.table_id(TollgateActiveLedgers::ID);
+        let entries =
+            stores.iter().flat_map(|store| ledgers::all_entries(store, table, &policy.sources.suppressions));
+        let active = entries.filter(|entry| ledgers::is_active(entry, now_us));
+
+        let rules = BTreeSet::from_iter(active.filter_map(|entry| entry.rule_name()));
+        names.extend(rules.iter().map(|rule| format!("{}.{rule}", policy.id.full_name)));
+    }
+
+    names
+}
+
+pub(crate) fn list_rules(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    _: SuppressedRules,
+) -> Result<Vec<String>, Abort> {
+    let now_us = tx.now_us();
+    Ok(suppressed_rules(policies, tx.stores(), now_us))
 }
 
 pub(crate) fn suppress(

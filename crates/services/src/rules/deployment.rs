@@ -33,7 +33,10 @@ use tollgate_rules::{
     },
     model::{Guard, Ruleset},
     model_store,
-    runtime::guards::{self, Breach, ByRule},
+    runtime::{
+        guards::{self, Breach, ByRule},
+        suppression::SuppressedRules,
+    },
 };
 use tollgate_schema::{catalog::PackDef, ddl, suggest::did_you_mean};
 
@@ -185,12 +188,17 @@ impl DeployRequest {
 
     /// Rejects breaking changes unless the user has allowed them. A rollback is exempt, because it can be
     /// urgent and leaves tables unchanged. A pending deployment was checked when it was requested.
-    fn check_breaking(&self, registry: &Registry, change: &SchemaChange) -> Result<(), SchemaRejection> {
+    fn check_breaking(
+        &self,
+        registry: &Registry,
+        suppressed_rules: &[String],
+        change: &SchemaChange,
+    ) -> Result<(), SchemaRejection> {
         if self.allows_breaking_changes || self.terms.is_rollback || self.resumes.is_some() {
             return Ok(());
         }
 
-        let found = breaking_changes(registry.catalog(), registry.policies(), change);
+        let found = breaking_changes(registry.catalog(), registry.policies(), suppressed_rules, change);
         found.map_or(Ok(()), |changes| Err(SchemaRejection::Breaking(changes)))
     }
 
@@ -308,6 +316,7 @@ impl DeployRequest {
         mut guards: ByRule<Guard>,
         overwritten: Option<String>,
     ) -> Result<Applied, SchemaRejection> {
+        let suppressed = system::call(&service.router, None, SuppressedRules {}).await?;
         let is_rollback = self.terms.is_rollback;
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let mismatched_nodes =
@@ -324,7 +333,7 @@ impl DeployRequest {
             if let Some(caller) = &self.caller {
                 caller.check_schema_change(registry.catalog(), change.after())?;
             }
-            self.check_breaking(registry, &change)?;
+            self.check_breaking(registry, &suppressed, &change)?;
 
             // The other guards are resolved again at the activation, which starts their period.
             let request = self.deferrable(guards::with_guards(pack.clone(), &guards), &change, false);
@@ -419,13 +428,14 @@ impl DeployRequest {
     async fn propose(mut self, service: &Arc<RulesService>, pack: PackDef) -> Result<(), SchemaRejection> {
         self.run_tests(service, &pack).await?;
         let hashes = Vec::from_iter(model_store::references(&pack).map(|(_, hash)| hash.to_string()));
+        let suppressed = system::call(&service.router, None, SuppressedRules {}).await?;
         let registry = service.router.registry();
         let validate = move || {
             self.check(&registry, &pack.name)?;
             let change_by =
                 if self.terms.is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
             let (change, _) = change_by(&registry, &pack, 0)?;
-            self.check_breaking(&registry, &change)?;
+            self.check_breaking(&registry, &suppressed, &change)?;
 
             let proposer = serde_json::json!(self.caller.as_ref().and_then(Caller::identity));
             let history_entry = self.history_entry(&pack, DeploymentKind::Proposal);
