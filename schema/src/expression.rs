@@ -14,7 +14,7 @@ pub use cost::{RowCostError, check_row_cost};
 pub use evaluate::{ExpressionError, RowContext};
 
 use crate::{
-    catalog::{CompareOp, TimeUnit},
+    catalog::{CompareOp, TableDef, TimeUnit},
     types::Type,
     value::{ArithmeticOp, Value},
 };
@@ -54,6 +54,36 @@ pub enum Condition {
     Not(Box<Condition>),
     And(Vec<Condition>),
     Or(Vec<Condition>),
+}
+
+impl Expression {
+    /// Returns whether the expression reads a `PERSONAL` column of `table`.
+    pub(crate) fn is_personal(&self, table: &TableDef) -> bool {
+        match self {
+            Expression::Column(column) => table.columns[*column].personal,
+            Expression::Literal(_) => false,
+            Expression::Negate(operand) | Expression::Cast { operand, .. } => operand.is_personal(table),
+            Expression::Arithmetic { left, right, .. } => left.is_personal(table) || right.is_personal(table),
+            Expression::Call { arguments, .. } => {
+                arguments.iter().any(|argument| argument.is_personal(table))
+            }
+            Expression::Case { branches, otherwise } => {
+                branches.iter().any(|(when, then)| when.is_personal(table) || then.is_personal(table))
+                    || otherwise.iter().any(|value| value.is_personal(table))
+            }
+        }
+    }
+}
+
+impl Condition {
+    fn is_personal(&self, table: &TableDef) -> bool {
+        match self {
+            Condition::Compare { left, right, .. } => left.is_personal(table) || right.is_personal(table),
+            Condition::IsNull(operand) => operand.is_personal(table),
+            Condition::Not(operand) => operand.is_personal(table),
+            Condition::And(all) | Condition::Or(all) => all.iter().any(|part| part.is_personal(table)),
+        }
+    }
 }
 
 /// A scalar function.

@@ -51,9 +51,9 @@ impl Mask {
 
         if let TableKind::View(view) = &table.kind {
             let source = catalog.table(view.source);
-            // A computed value may depend on any source column.
-            let is_personal = |index: usize| {
-                source.columns.get(index).map_or(source.has_personal(), |column| column.personal)
+            let is_personal = |index: usize| match index.checked_sub(source.columns.len()) {
+                Some(computed) => view.computed[computed].expression.is_personal(source),
+                None => source.columns[index].personal,
             };
             let groups = view.groups.iter().map(|group| match *group {
                 GroupExpr::Column(column)
@@ -65,11 +65,17 @@ impl Mask {
                 Aggregate::Sum(column) | Aggregate::Min(column) | Aggregate::Max(column) => {
                     is_personal(column)
                 }
-                Aggregate::CountAll | Aggregate::Count(_) | Aggregate::CountDistinct(_) => false,
+                // The count of an expression can reveal the result of a comparison.
+                Aggregate::Count(column) | Aggregate::CountDistinct(column) => {
+                    column >= source.columns.len() && is_personal(column)
+                }
+                Aggregate::CountAll => false,
             });
 
+            // Every value of a group reveals that its rows passed the filter.
+            let has_personal_filter = view.filter.iter().any(|comparison| is_personal(comparison.column));
             for (column, personal) in table.columns.iter_mut().zip(groups.chain(aggregates)) {
-                column.personal = personal;
+                column.personal = personal || has_personal_filter;
             }
         }
 
@@ -223,6 +229,23 @@ mod tests {
             let row = RowRef { fixed: &fixed, tail: &tail };
             let shown = decode_row(table, Mask::for_table(&catalog, 0).unwrap().row(row).as_ref());
             assert!(shown[0] != decode_row(table, row)[0] && shown[1] == Value::Integer(7), "{shown:?}");
+        }
+    }
+
+    #[test]
+    fn views_do_not_reveal_comparisons_with_personal_columns() {
+        for (counted, filter, expected) in [
+            ("a", "b = 'x'", Some([true, true])),
+            ("a", "a = 1 OR b = 'x'", Some([true, true])),
+            ("CASE WHEN b = 'x' THEN 1 END", "a > 0", Some([false, true])),
+            ("b", "a = 1 OR a = 2", None),
+        ] {
+            let text = format!(
+                "CREATE TABLE t (a INTEGER, b VARCHAR(9) PERSONAL);
+                 CREATE VIEW v AS SELECT a, COUNT({counted}) FROM t WHERE {filter} GROUP BY a;"
+            );
+            let mask = Mask::for_table(&ddl::parse(&text).unwrap(), 1);
+            assert_eq!(mask.map(|mask| [mask.hides(0), mask.hides(1)]), expected, "{text}");
         }
     }
 
