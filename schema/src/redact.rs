@@ -90,6 +90,22 @@ pub fn bytes(original: &[u8]) -> Cow<'_, [u8]> {
     redacted
 }
 
+/// Like [`bytes`], but also finds card numbers within longer runs of digits, as in a fixed-width record. This
+/// alters many long reference numbers, so it does not suit text that people write.
+pub fn record(original: &[u8]) -> Cow<'_, [u8]> {
+    let mut redacted = bytes(original);
+    let mut start = 0;
+    for run in original.split(|byte| !byte.is_ascii_digit()) {
+        if run.len() > DIGITS_MAX && (DIGITS_MIN..=DIGITS_MAX).any(|length| run.windows(length).any(is_valid))
+        {
+            mask(&mut redacted.to_mut()[start..start + run.len()]);
+        }
+        start += run.len() + 1;
+    }
+
+    redacted
+}
+
 /// Redacts the card numbers in a string. The result is borrowed if there are none.
 pub fn text(original: &str) -> Cow<'_, str> {
     match bytes(original.as_bytes()) {
@@ -238,6 +254,12 @@ mod tests {
 
         assert_eq!(text("%34012888888881%38%38%31"), "%**************%**%38%31");
         assert_eq!(text("LIKE '%4012888888881881%'"), "LIKE '%************1881%'");
+    }
+
+    #[test]
+    fn records_lose_card_numbers_that_adjoin_other_digits() {
+        let redacted = record(b"0200C164111111111111111001000,00000000000000000001");
+        assert_eq!(&*redacted, b"0200C********************1000,00000000000000000001");
     }
 
     #[test]

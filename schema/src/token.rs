@@ -190,6 +190,7 @@ mod tests {
             "CREATE TABLE t (card TOKEN DEFAULT '4111')",
             "CREATE TABLE t (card TOKEN); CREATE VIEW v AS SELECT COUNT(*) FROM t WHERE card = '4111'",
             "CREATE TABLE t (card TOKEN); CREATE UNIQUE INDEX i ON t (card) WHERE '4111' <> card",
+            "CREATE TABLE t (card TOKEN, n INT); CREATE INDEX i ON t (n) WHERE card <> '4111111111111111'",
         ] {
             let message = ddl::parse(text).unwrap_err().message;
             assert!(message.contains("TOKEN") && !message.contains("4111"), "{text}: {message}");

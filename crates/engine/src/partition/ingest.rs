@@ -126,12 +126,13 @@ fn write_dead_letters(
     for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
         let part = header.part.to_string();
         let delta = record.offset_delta.to_string();
-        let reason = redact::text(reason);
+        let reason = redact::record(reason.as_bytes());
+        let reason = String::from_utf8_lossy(&reason);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
 
         // Redaction keeps all lengths, so the encoded headers stay valid.
         let parts = [record.key, record.value, Some(record.headers)].map(|part| {
-            part.map(|bytes| if header.redacts_records { redact::bytes(bytes) } else { bytes.into() })
+            part.map(|bytes| if header.redacts_records { redact::record(bytes) } else { bytes.into() })
         });
         let [key, value, encoded_headers] = parts.each_ref().map(Option::as_deref);
 

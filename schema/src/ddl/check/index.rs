@@ -83,6 +83,15 @@ impl Builder {
             find_column(table, column)?;
         }
 
+        // Only a unique index is type-checked, but the text of every index is stored.
+        if table.columns.iter().any(|column| column.is_token())
+            && crate::redact::card_numbers(expressions.text.as_bytes()).next().is_some()
+        {
+            let message = "an index on a table with a TOKEN column cannot contain a card number; get its \
+                           token from /api/v1/tokens";
+            return Err(DdlError::at(create.name.at, message));
+        }
+
         let unique = create
             .unique
             .map(|_| unique_expressions(table, expressions, create.nulls_distinct))
