@@ -395,10 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn csv_null_marker_applies_to_every_type() {
+    fn csv_null_marker_applies_to_numbers() {
         let mut world = Fixture::new();
-        world.call("insert", 5, &[text("1"), text(" 2 "), text(CSV_NULL), text(CSV_NULL)]).unwrap();
-        assert_eq!(world.row(1), [Value::Integer(1), Value::Integer(2), Value::Null, Value::Null]);
         let error = world.call("insert", 5, &[text("2"), text(CSV_NULL), None, None]).unwrap_err();
         assert_eq!(error, "VISIT.DOOR must not be NULL");
     }

@@ -1,6 +1,6 @@
 //! Converts between JSON and SQL values without losing numeric precision.
 
-use crate::parameter::{CSV_NULL, ValueError};
+use crate::parameter::ValueError;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
@@ -46,10 +46,7 @@ impl<'a> Visitor<'a> for Members<'a> {
 pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, ValueError> {
     Ok(match text.as_bytes().first() {
         Some(b'n') => Value::Null,
-        Some(b'"') => match serde_json::from_str::<String>(text)? {
-            text if text == CSV_NULL => Value::Null,
-            text => Value::Varchar(text),
-        },
+        Some(b'"') => Value::Varchar(serde_json::from_str(text)?),
         Some(b'[') => return Err(ValueError::Invalid(format!("expected {target}, found an array"))),
         Some(b'{') => return Err(ValueError::Invalid(format!("expected {target}, found an object"))),
         Some(b't' | b'f') => return Err(ValueError::Invalid(format!("expected {target}, found {text}"))),

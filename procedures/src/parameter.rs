@@ -5,7 +5,7 @@
 
 use std::fmt;
 use tollgate_schema::{
-    codec::{self, RowWriter, params::ParamError, value::RawParam},
+    codec::{self, ParamReader, RowWriter, code, params::ParamError, value::RawParam},
     ring::Ring,
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
     value::{ConvertError, Decimal, Value, check_text_length, convert, timestamp},
@@ -124,12 +124,35 @@ pub trait FromParameter: Sized {
 /// The NULL marker in CSV files. VoltDB's loaders send all fields as strings, regardless of column type.
 pub const CSV_NULL: &str = "\\N";
 
+/// Returns a copy of a parameter set with NULL in place of each [`CSV_NULL`], or `None` if there is none. Only
+/// the VoltDB protocols apply this. Elsewhere, a customer could type the marker to evade a rule.
+#[inline]
+pub fn replace_null_markers(set: &[u8]) -> Option<Vec<u8>> {
+    if !set.contains(&b'\\') {
+        return None;
+    }
+
+    let mut reader = ParamReader::new(set).ok()?;
+    let mut out = Vec::new();
+    let mut copied = 0;
+    for _ in 0..reader.total() {
+        let start = set.len() - reader.rest().len();
+        if reader.next_param().ok()? == Some(RawParam::Varchar(CSV_NULL)) {
+            out.extend_from_slice(&set[copied..start]);
+            out.extend_from_slice(&code::NULL.to_be_bytes());
+            copied = set.len() - reader.rest().len();
+        }
+    }
+
+    (copied > 0).then(|| [&out, &set[copied..]].concat())
+}
+
 /// Returns whether `raw` represents NULL for the declared type `to`.
 pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
     let is_number = to.is_integer() || to == Type::Float;
     match *raw {
         RawParam::Null | RawParam::Omitted => true,
-        RawParam::Varchar(text) => text == CSV_NULL || is_number && text.trim() == CSV_NULL,
+        RawParam::Varchar(text) => is_number && text.trim() == CSV_NULL,
         RawParam::Varbinary(bytes) => matches!(to, Type::Varchar { .. }) && bytes == CSV_NULL.as_bytes(),
         _ => false,
     }

@@ -222,3 +222,25 @@ fn csv_preserves_empty_strings_nulls_and_non_finite_numbers() {
         assert_eq!(rows(&server, query, json!([])), original, "{query}");
     }
 }
+
+#[test]
+fn only_the_voltdb_protocols_read_the_csv_marker_as_null() {
+    use tollgate_schema::value::Value;
+
+    let server = Server::start();
+    server.volt_sql("CREATE TABLE marks (id INTEGER NOT NULL, note VARCHAR(9), at TIMESTAMP, cents BIGINT)");
+
+    let row = ["1", r"\N", r"\N", r"\N"].map(Value::from);
+    assert!(server.connect().call("MARKS.insert", &row).unwrap().is_success());
+
+    let form = r#"Procedure=MARKS.insert&Parameters=[2,"\\N","\\N","\\N"]"#;
+    crate::support::http::post(server.http, "/api/2.0/", "application/x-www-form-urlencoded", form).unwrap();
+
+    let insert = |row| server.post("/api/v1/procedures/MARKS.insert", &json!({ "parameters": row })).status;
+    assert_eq!(insert(json!([3, r"\N", null, null])), 200);
+    assert_eq!(insert(json!([4, "", null, r"\N"])), 422);
+
+    let count = |condition| server.volt_sql(&format!("SELECT COUNT(*) FROM marks WHERE {condition}"));
+    assert_eq!(count("note IS NULL AND at IS NULL AND cents IS NULL"), Some(Value::BigInt(2)));
+    assert_eq!(count("id = 3 AND CHAR_LENGTH(note) = 2"), Some(Value::BigInt(1)));
+}

@@ -56,6 +56,16 @@ impl<'a> RawParameters<'a> {
         }
     }
 
+    /// Replaces the string `\N` in positional values with null, as VoltDB does.
+    pub(crate) fn replace_null_markers(mut self) -> Self {
+        if let RawParameters::Positional(supplied) = &mut self {
+            for raw in supplied.iter_mut().filter(|raw| raw.get() == r#""\\N""#) {
+                *raw = RawValue::NULL;
+            }
+        }
+        self
+    }
+
     /// Returns positional values with types inferred from the JSON, for procedures without declared
     /// parameters.
     pub(crate) fn untyped(&self) -> Result<Vec<Value>> {
@@ -280,7 +290,7 @@ mod tests {
         let decimal = |text: &str| Some(Value::Decimal(text.parse().unwrap()));
         for (json, column_type, expected) in [
             ("null", Type::Integer, Some(Value::Null)),
-            (r#""\\N""#, Type::Integer, Some(Value::Null)),
+            (r#""\\N""#, Type::Integer, None),
             ("2e3", Type::Integer, Some(Value::Integer(2000))),
             (r#""7""#, Type::SmallInt, Some(Value::SmallInt(7))),
             ("-128", Type::TinyInt, None),

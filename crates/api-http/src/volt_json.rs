@@ -264,7 +264,7 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
     let (procedure, declared, _) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
     RawParameters::from_json(&fields.parameters)
-        .and_then(|raw| raw.write(&declared, &mut parameters))
+        .and_then(|raw| raw.replace_null_markers().write(&declared, &mut parameters))
         .map_err(to_system_error)?;
 
     let call = SingleCall { procedure, parameters, destination: None, identity: None };

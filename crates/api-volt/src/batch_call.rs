@@ -11,10 +11,7 @@
 //!
 //! `RESULTS` is encoded as in a normal response: a 2-byte table count followed by length-prefixed tables.
 
-use crate::{
-    call_sink::CallSink,
-    parameters::{self, Adapted},
-};
+use crate::{call_sink::CallSink, parameters};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -155,7 +152,7 @@ fn route_rows(
     let router = &collector.sink.context.router;
     let mut bytes = Vec::new();
     let mut calls = Vec::new();
-    for (mut set, handle) in rows.into_iter().zip(0..) {
+    for (set, handle) in rows.into_iter().zip(0..) {
         // Clearing `all_partitions` prevents `adapt` from replacing the row's partition key.
         let invocation = Invocation { params: &set, all_partitions: false, ..*batch };
         let registry = router.registry();
@@ -163,15 +160,8 @@ fn route_rows(
         match parameters::adapt(router, &registered.procedure, registered.policy.as_deref(), &invocation) {
             Err(rejection) => collector.record(&[], [(handle, (&rejection).into())]),
             Ok((target, adapted)) => {
-                if let Adapted::SkipKey { bytes, count } = adapted {
-                    set.drain(..bytes as usize);
-                    set[..2].copy_from_slice(&count.to_be_bytes());
-                } else if let Adapted::Replaced(other) = adapted {
-                    set = other;
-                }
-
                 let start = bytes.len() as u32;
-                bytes.extend_from_slice(&set);
+                bytes.extend_from_slice(&adapted.apply(&set));
                 calls.push(Call {
                     handle,
                     procedure: id,

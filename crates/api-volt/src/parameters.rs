@@ -9,7 +9,7 @@ use tollgate_engine::call::Target;
 use tollgate_node::calls::router::{AdmissionError, CallRouter};
 use tollgate_procedures::{
     Kind, Procedure,
-    parameter::{Parameter, ParameterError, partition_of},
+    parameter::{Parameter, ParameterError, partition_of, replace_null_markers},
 };
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_rules::Policy;
@@ -31,9 +31,35 @@ pub(crate) enum Adapted {
     Replaced(Vec<u8>),
 }
 
+impl Adapted {
+    /// Returns the changed parameter set.
+    pub(crate) fn apply(self, set: &[u8]) -> Cow<'_, [u8]> {
+        match self {
+            Adapted::AsSent => set.into(),
+            Adapted::SkipKey { bytes, count } => {
+                [&count.to_be_bytes()[..], &set[bytes as usize + 2..]].concat().into()
+            }
+            Adapted::Replaced(replacement) => replacement.into(),
+        }
+    }
+}
+
 /// Returns the target of a call and the change to apply to its parameters, including inputs and tokens.
 #[inline]
 pub(crate) fn adapt(
+    router: &CallRouter,
+    procedure: &Procedure,
+    policy: Option<&Policy>,
+    call: &Invocation<'_>,
+) -> Result<(Target, Adapted), AdmissionError> {
+    let Some(set) = replace_null_markers(call.params) else { return route(router, procedure, policy, call) };
+
+    let (target, adapted) = route(router, procedure, policy, &Invocation { params: &set, ..*call })?;
+    Ok((target, Adapted::Replaced(adapted.apply(&set).into_owned())))
+}
+
+#[inline(always)]
+fn route(
     router: &CallRouter,
     procedure: &Procedure,
     policy: Option<&Policy>,
@@ -67,10 +93,8 @@ fn prepared(
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), AdmissionError> {
     let mut set = Cow::from(call.params);
-    if procedure.kind == Kind::Directed
-        && let Adapted::SkipKey { bytes, count } = without_key(procedure.parameters.len(), call.params)?
-    {
-        set = [&count.to_be_bytes()[..], &call.params[bytes as usize + 2..]].concat().into();
+    if procedure.kind == Kind::Directed {
+        set = without_key(procedure.parameters.len(), call.params)?.apply(call.params);
     }
 
     // The client chose each key for its partition, but the key's token belongs to another.

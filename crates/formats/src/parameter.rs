@@ -79,13 +79,17 @@ impl ParameterTarget {
         {
             return self.timestamp(micros, writer);
         }
+
+        // Formats with typed strings have their own null.
+        if !matches!(self.parameter_type, Type::Varchar { .. }) && trimmed(text) == CSV_NULL {
+            return Err(format!("cannot convert '{CSV_NULL}' to {}; use null", self.parameter_type));
+        }
         self.text(text.as_bytes(), writer)
     }
 
     fn text_slow_path(self, bytes: &[u8], writer: &mut ParamWriter<'_>) -> Result<(), String> {
         let text = utf8(bytes)?;
         match self.parameter_type {
-            // The procedure handles VoltDB's NULL markers in strings, so pass them through.
             Type::Varchar { .. } => self.varchar(text, writer),
             _ if trimmed(text) == CSV_NULL => self.null(writer),
             Type::Varbinary { .. } => self.converted(&Value::Varchar(trimmed(text).to_owned()), writer),

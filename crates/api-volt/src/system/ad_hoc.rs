@@ -217,7 +217,8 @@ async fn decode(state: &SystemState, params: &[u8]) -> Result<(Request, Reservat
 /// Decodes the SQL string and the values of its `?` placeholders.
 fn read_params(params: &[u8]) -> Result<Request, SystemError> {
     let malformed = |error| SystemError::graceful(format!("@AdHoc: {error}"));
-    let mut reader = ParamReader::new(params).map_err(malformed)?;
+    let replaced = tollgate_procedures::parameter::replace_null_markers(params);
+    let mut reader = ParamReader::new(replaced.as_deref().unwrap_or(params)).map_err(malformed)?;
     let count = reader.total().saturating_sub(1);
     if count > PARAMETERS_MAX {
         return Err(SystemError::graceful(format!(

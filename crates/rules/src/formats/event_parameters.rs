@@ -38,8 +38,7 @@ fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut
             // Read from a copy, so that the slow path can start at the same parameter.
             let mut rest = *reader;
             let Some(text) = rest.take_str() else { return false };
-            // Bulk loaders send NULL as `\N`, which the slow path handles.
-            if text.len() > max as usize || text.starts_with('\\') {
+            if text.len() > max as usize {
                 return false;
             }
 
