@@ -12,6 +12,7 @@ const ALIAS_DEPTH: u32 = 1 << 16;
 /// The wanted paths, as a trie. The cost of a lookup is bounded by their length, whatever the record holds.
 #[derive(Debug)]
 pub(crate) struct Selection {
+    paths: Vec<Vec<u8>>,
     nodes: Vec<Node>,
     /// The slot of each wanted path. It is the index of the first equal path.
     pub(crate) slots: Vec<usize>,
@@ -52,10 +53,11 @@ impl Selection {
     }
 
     fn new(keys: impl Iterator<Item = Vec<u8>>, separator: u8) -> Selection {
-        let mut selection = Selection { nodes: vec![Node::default()], slots: Vec::new(), separator };
+        let mut selection =
+            Selection { paths: Vec::new(), nodes: vec![Node::default()], slots: Vec::new(), separator };
         for (index, key) in keys.enumerate() {
             let mut node = 0;
-            for byte in key {
+            for &byte in &key {
                 node = match selection.child(node, byte) {
                     Some(child) => child,
                     None => {
@@ -67,6 +69,7 @@ impl Selection {
                 };
             }
             selection.slots.push(*selection.nodes[node].slot.get_or_insert(index));
+            selection.paths.push(key);
         }
 
         selection
@@ -112,7 +115,7 @@ pub struct SchemaFields {
     pub records: Vec<DeclaredFields>,
     /// The indexes of the wanted paths that no record of this type can supply.
     pub undeclared: Vec<usize>,
-    /// The dotted path of a field that supplies no wanted path.
+    /// The dotted path of a field that supplies no wanted path, and could replace an undeclared one.
     pub unused: Option<String>,
 }
 
@@ -122,6 +125,9 @@ pub(crate) enum Nested<T> {
     Records(Vec<T>),
     /// A map, whose keys are data.
     Map,
+    /// A value that can be a scalar or a map.
+    Dynamic,
+    Array,
 }
 
 impl Selection {
@@ -138,6 +144,7 @@ impl Selection {
         let mut pending: Vec<_> =
             root.into_iter().map(|record| (record, Position::ROOT, Vec::new())).collect();
         let mut found = SchemaFields::default();
+        let mut unused = Vec::new();
         let mut is_declared = vec![false; self.slots.len()];
         while let Some((record, position, parent)) = pending.pop()
             && found.records.len() < TYPES_MAX
@@ -152,11 +159,11 @@ impl Selection {
                 }
 
                 match (inner.filter(|inner| self.has_children(*inner)), nested) {
-                    (Some(inner), Nested::Map) => self.mark_below(inner, &mut is_declared),
+                    (Some(inner), Nested::Map | Nested::Dynamic) => self.mark_below(inner, &mut is_declared),
                     (Some(inner), Nested::Records(types)) if !types.is_empty() => {
                         pending.extend(types.into_iter().map(|nested| (nested, inner, path())));
                     }
-                    _ if slot.is_none() && found.unused.is_none() => found.unused = Some(path().join(".")),
+                    (_, nested) if slot.is_none() => unused.push((path().join("."), nested)),
                     _ => {}
                 }
                 names.push(name);
@@ -165,6 +172,28 @@ impl Selection {
         }
 
         found.undeclared = (0..self.slots.len()).filter(|index| !is_declared[self.slots[*index]]).collect();
+
+        let mut missing = Vec::new();
+        let mut lacks_nested = false;
+        for path in found.undeclared.iter().map(|index| &self.paths[*index]) {
+            missing.push(String::from_utf8_lossy(path).to_ascii_lowercase());
+            lacks_nested |= path.contains(&self.separator);
+        }
+
+        // A new collection or record is a compatible addition, unless it could hold a missing value.
+        let is_missing = |name: &str| missing.iter().any(|path| path.contains(&name.to_ascii_lowercase()));
+        found.unused = unused.into_iter().enumerate().find_map(|(number, (path, nested))| {
+            let could_replace = match nested {
+                Nested::Array => false,
+                Nested::Map => lacks_nested,
+                Nested::Records(types) if types.len() == 1 && number < TYPES_MAX => {
+                    let mut inner = types.into_iter().flat_map(|record| fields(record, Position::ROOT));
+                    inner.any(|(name, _)| is_missing(&name))
+                }
+                Nested::Records(_) | Nested::Dynamic => true,
+            };
+            could_replace.then_some(path)
+        });
         found
     }
 

@@ -71,13 +71,7 @@ impl Reader {
             Vec::from_iter(fields.map(|(field, annotations)| {
                 let mut names = [&field.name].into_iter().chain(&annotations.aliases);
                 let name = names.find(|name| self.selection.find(position, name).is_some());
-                let is_map = |node: &Node| matches!(node, Node::Map(_));
-                let nested = match &field.schema {
-                    Node::Map(_) => Nested::Map,
-                    Node::Union(union) if union.variants().iter().any(is_map) => Nested::Map,
-                    node => Nested::Records(self.records(node)),
-                };
-                (name.unwrap_or(&field.name).clone(), nested)
+                (name.unwrap_or(&field.name).clone(), self.contents(&field.schema))
             }))
         })
     }
@@ -87,6 +81,18 @@ impl Reader {
             Node::Record(record) => vec![record],
             Node::Union(union) => union.variants().iter().flat_map(|variant| self.records(variant)).collect(),
             _ => Vec::new(),
+        }
+    }
+
+    fn contents<'s>(&'s self, node: &'s Node) -> Nested<&'s RecordSchema> {
+        let variants =
+            if let Node::Union(union) = node { union.variants() } else { std::slice::from_ref(node) };
+        match variants {
+            [Node::Null, value] | [value, Node::Null] => self.contents(value),
+            [Node::Array(_)] => Nested::Array,
+            [Node::Map(_)] => Nested::Map,
+            _ if variants.iter().any(|variant| matches!(variant, Node::Map(_))) => Nested::Dynamic,
+            _ => Nested::Records(self.records(node)),
         }
     }
 

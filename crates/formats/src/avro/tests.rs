@@ -160,6 +160,28 @@ fn invalid_records_report_errors() {
 }
 
 #[test]
+fn new_field_counts_as_a_rename_only_if_it_could_hold_the_missing_value() {
+    let record = r#"{"type":"record","name":"d","fields":[{"name":"os","type":"int"}]}"#;
+    let map = r#"{"type":"map","values":"int"}"#;
+    for (missing, added, is_rename) in [
+        ("amount", r#""int""#, true),
+        ("amount", r#"{"type":"array","items":"int"}"#, false),
+        ("amount", map, false),
+        ("device_os", map, true),
+        ("amount", record, false),
+        ("device_os", record, true),
+    ] {
+        let parameters = [Parameter { nullable: true, omittable: true, ..parameter(missing, Type::Integer) }];
+        let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
+        let field = format!(r#"{{"name":"new","type":["null",{added}]}}"#);
+        add_schema(&mut decoder, 1, &format!(r#"{{"type":"record","name":"r","fields":[{field}]}}"#));
+
+        let outcome = decoded(&decoder, None, Some(&[0, 0, 0, 0, 1, 0]));
+        assert_eq!(outcome.is_err(), is_rename, "{missing}, {added}: {outcome:?}");
+    }
+}
+
+#[test]
 fn fields_are_found_by_name() {
     let parameters =
         [parameter("a", Type::Integer), Parameter { nullable: true, ..parameter("b", Type::Integer) }];

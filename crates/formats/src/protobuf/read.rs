@@ -77,16 +77,30 @@ impl Reader {
 
     /// Lists the fields of the message type that `indexes` identifies.
     pub(crate) fn declared_fields(&self, mut indexes: &[u8]) -> SchemaFields {
-        self.selection.declared_fields(Vec::from_iter(self.message_type(&mut indexes)), |message, _| {
-            Vec::from_iter(message.fields().map(|field| {
-                // The keys of maps and of `google.protobuf.Struct` are data.
-                let nested = match field.kind().as_message() {
-                    Some(message) if field.is_map() || is_wrapper(message) => Nested::Map,
-                    message => Nested::Records(Vec::from_iter(message.cloned())),
-                };
-                (field.name().to_owned(), nested)
-            }))
-        })
+        self.selection.declared_fields(
+            Vec::from_iter(self.message_type(&mut indexes)),
+            |message, position| {
+                Vec::from_iter(message.fields().map(|field| {
+                    // The keys of maps and of `google.protobuf.Struct` are data.
+                    let nested = match field.kind().as_message() {
+                        _ if field.is_map() => Nested::Map,
+                        _ if field.is_list() => Nested::Array,
+                        Some(message) if is_wrapper(message) => Nested::Dynamic,
+                        // Well-known types, such as timestamps, can stand for scalars.
+                        Some(message)
+                            if matches!(
+                                message.package_name(),
+                                "google.protobuf" | "google.type" | "confluent.type"
+                            ) && self.selection.find(position, field.name()).is_none() =>
+                        {
+                            Nested::Dynamic
+                        }
+                        message => Nested::Records(Vec::from_iter(message.cloned())),
+                    };
+                    (field.name().to_owned(), nested)
+                }))
+            },
+        )
     }
 
     /// Reads Confluent's message indexes: a count and a path through the file's nested messages, all as
