@@ -124,8 +124,8 @@ pub trait FromParameter: Sized {
 /// The NULL marker in CSV files. VoltDB's loaders send all fields as strings, regardless of column type.
 pub const CSV_NULL: &str = "\\N";
 
-/// Returns a copy of a parameter set with NULL in place of each [`CSV_NULL`], or `None` if there is none. Only
-/// the VoltDB protocols apply this. Elsewhere, a customer could type the marker to evade a rule.
+/// Returns a copy of a parameter set with NULL in place of each [`CSV_NULL`], or `None` if there is none.
+/// Only the VoltDB protocols apply this. Elsewhere, a customer could type the marker to evade a rule.
 #[inline]
 pub fn replace_null_markers(set: &[u8]) -> Option<Vec<u8>> {
     if !set.contains(&b'\\') {
