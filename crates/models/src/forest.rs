@@ -13,6 +13,10 @@ pub(crate) const TREES_MAX: usize = 100_000;
 
 pub(crate) const CLASSES_MAX: usize = 256;
 
+/// The number of trees that are descended together. Each step waits for a load from memory, and the processor
+/// can overlap those of different trees.
+const INTERLEAVED_TREES: usize = 8;
+
 /// The condition under which a branch selects its first child.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Test {
@@ -177,18 +181,39 @@ impl Forest {
     pub(crate) fn sums(&self, inputs: &[f64]) -> impl Iterator<Item = f64> + use<> {
         let mut sums = SmallVec::<[i128; 4]>::from_slice(&self.bases);
         let totals = sums.as_mut_slice();
-        for root in &self.roots {
-            let mut node = &self.nodes[*root];
-            while let Node::Branch(branch) = node {
-                node = &self.nodes[branch.children[self.side(branch, inputs)] as usize];
-            }
-
-            for weight in node.weights() {
+        let mut add = |leaves: &[&Node]| {
+            for weight in leaves.iter().flat_map(|leaf| leaf.weights()) {
                 totals[weight.output] += i128::from(weight.value);
             }
+        };
+
+        let (groups, rest) = self.roots.as_chunks::<INTERLEAVED_TREES>();
+        for roots in groups {
+            add(&self.leaves(*roots, inputs));
+        }
+        for root in rest {
+            add(&self.leaves([*root], inputs));
         }
 
         sums.into_iter().map(|sum| sum as f64 / ONE)
+    }
+
+    /// Returns the selected leaf of each tree.
+    #[inline(always)]
+    fn leaves<const TREES: usize>(&self, roots: [usize; TREES], inputs: &[f64]) -> [&Node; TREES] {
+        let mut nodes = roots.map(|root| &self.nodes[root]);
+        let mut is_descending = true;
+
+        while std::mem::take(&mut is_descending) {
+            for node in &mut nodes {
+                if let Node::Branch(branch) = *node {
+                    *node = &self.nodes[branch.children[self.side(branch, inputs)] as usize];
+                    is_descending = true;
+                }
+            }
+        }
+
+        nodes
     }
 
     /// Returns the position of the selected child.
