@@ -7,6 +7,9 @@ use tollgate_sql::SqlError;
 
 pub use tollgate_sql::TokenRole;
 
+/// The code of the [`Abort::Coded`] for an event that already has a decision.
+pub const DUPLICATE_EVENT: &str = "duplicate_event";
+
 /// Resolves a name to a callee.
 pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, SqlError>;
 
@@ -31,7 +34,8 @@ pub trait Callee: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Fails if an argument is invalid or a write fails. The caller must then roll back the callee's writes.
+    /// Fails if an argument is invalid or a write fails, and with [`DUPLICATE_EVENT`] if the event's ID
+    /// already has a decision. The caller must then roll back the callee's writes.
     fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort>;
 }
 

@@ -1,7 +1,10 @@
 //! Runs a program in a transaction: its partitions, savepoints and policy calls.
 
 use super::{Body, Cause, Diagnostic, Exception, arguments::is_text_call, reply::Reply};
-use crate::{Abort, Kind, MultiTx, Results, Tx, partitions::restart_with, sql, transaction::Decision};
+use crate::{
+    Abort, Kind, MultiTx, Results, Tx, callee::DUPLICATE_EVENT, partitions::restart_with, sql,
+    transaction::Decision,
+};
 use smallvec::SmallVec;
 use tollgate_plpgsql::Host;
 use tollgate_sql::{
@@ -159,6 +162,9 @@ impl Host for Call<'_, '_, '_> {
         let result = callee.call(tx, &values).map_err(|abort| match abort {
             Abort::Write(error) => write_error(error, tx),
             Abort::Row(text) => Exception::new(Cause::Constraint, "23000", text),
+            Abort::Coded { code: DUPLICATE_EVENT, message } => {
+                Exception::new(Cause::Constraint, "23505", String::from(message))
+            }
             Abort::User(text) => Exception::new(Cause::Raised, "P0001", text),
             Abort::Statement(text) => Exception::new(Cause::Statement, "22023", text),
             other => Exception::new(Cause::Fatal, "XX000", self.abort.insert(other).to_string()),

@@ -3,7 +3,7 @@
 
 use super::{
     buffers::Buffers, cells::ListFormat, decide::decide_multi_partition, shared_lists,
-    system_tables::Partitions,
+    stored_decision::IdentifiedDecision, system_tables::Partitions,
 };
 use crate::{
     formats::{prepare, tokens::TokenKey},
@@ -13,7 +13,7 @@ use crate::{
 use std::sync::{Arc, OnceLock};
 use tollgate_procedures::{
     Abort, MultiTx,
-    callee::{Callee, CalleeResult, TokenRole},
+    callee::{Callee, CalleeResult, DUPLICATE_EVENT, TokenRole},
     parameter::Parameter,
     sql::SqlError,
 };
@@ -74,24 +74,47 @@ impl PolicyCallee {
             shared_lists::publish(tx.stores());
         }
 
-        let mut result = CalleeResult { row: Vec::new(), on_success: Box::new(|| ()) };
+        let mut result = None;
         Buffers::with(|buffers| {
             decide_multi_partition(policy, tx, &parameters, buffers, |decided, hits, scratch| {
-                for (_, field) in policy.outputs.response_columns() {
-                    result.row.push(decided.output_cell(field, ListFormat::Json, scratch).into_value());
-                }
-
-                // The calling procedure can still fail, so the decision is counted only once it succeeds.
-                let Some(hits) = hits.map(<[u16]>::to_vec) else { return };
-                let policy = policy.clone();
-                let event = decided.decision.event.clone();
-                let now_us = decided.decision.decided_us;
-                let outcome = decided.decision.evaluation.outcome;
-                result.on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
+                result = Some(match hits {
+                    Some(hits) => Ok(self.result(decided, hits.to_vec(), scratch)),
+                    None => Err(self.duplicate_error(decided)),
+                });
             })
         })?;
 
-        Ok(result)
+        result.expect("a successful decision has a response")
+    }
+
+    fn result(&self, decided: &IdentifiedDecision<'_>, hits: Vec<u16>, scratch: &mut String) -> CalleeResult {
+        let fields = self.policy.outputs.response_columns();
+        let row = fields.map(|(_, field)| decided.output_cell(field, ListFormat::Json, scratch).into_value());
+
+        // The calling procedure can still fail, so the decision is counted only once it succeeds.
+        let policy = self.policy.clone();
+        let event = decided.decision.event.clone();
+        let now_us = decided.decision.decided_us;
+        let outcome = decided.decision.evaluation.outcome;
+        let on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
+
+        CalleeResult { row: row.collect(), on_success }
+    }
+
+    /// Rejects a repeated event. Given the earlier approval, the procedure would act on it a second time,
+    /// although the rules have counted the event once.
+    fn duplicate_error(&self, earlier: &IdentifiedDecision<'_>) -> Abort {
+        let event = &self.policy.event;
+        let id = event.id.expect("only an event with an ID can be repeated");
+        let message = format!(
+            "policy {} has already decided the event with this {}; use a new ID for a new event, or handle \
+             unique_violation to answer a retry (the decision ID is {})",
+            self.policy.id.full_name,
+            event.names[id],
+            earlier.output_cell(OutputField::Id, ListFormat::Json, &mut String::new()).into_value(),
+        );
+
+        Abort::coded(DUPLICATE_EVENT, message)
     }
 }
 
