@@ -1,6 +1,6 @@
 -- Checks a risk policy and moves the money in one transaction. Deploy the pack in p2p/ first.
 CREATE OR REPLACE PROCEDURE transfer(payer bigint, payee bigint, cents bigint)
-PARTITION ON TABLE p2p_accounts COLUMN account_id
+PARTITION ON TABLE p2p_accounts COLUMN account_id PARAMETER payer, payee
 LANGUAGE plpgsql AS $$
 DECLARE
     available bigint;

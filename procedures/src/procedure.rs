@@ -9,7 +9,7 @@
 
 use crate::{
     abort::Abort,
-    parameter::{FromParameter, Parameter, ParameterError},
+    parameter::{FromParameter, Parameter, ParameterError, value_of},
     partitions::Footprint,
     results::{Results, ToResults},
     transaction::{MultiTx, RULES_MAX, Tx},
@@ -173,13 +173,51 @@ impl Procedure {
     ///
     /// Panics if a parameter does not exist.
     pub fn tokenizing<const N: usize>(mut self, names: [&str; N]) -> Procedure {
-        let position = |name: &str| {
-            let position = self.parameters.iter().position(|parameter| parameter.name == name);
-            position.unwrap_or_else(|| panic!("{} has no parameter {name}", self.name))
-        };
-
-        self.token_parameters = names.map(position).to_vec();
+        self.token_parameters = names.map(|name| self.position_of(name)).to_vec();
         self
+    }
+
+    /// Names the parameters that hold partitioning keys. A call of this multi-partition procedure then locks
+    /// only their partitions. If it accesses another one, it is rolled back and restarted with that one too.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the procedure is not multi-partition, or if a parameter does not exist or is not an integer,
+    /// string or binary value.
+    pub fn with_keys<const N: usize>(self, names: [&str; N]) -> Procedure {
+        assert_eq!(self.kind, Kind::Multi, "{} has several keys, so use Procedure::multi", self.name);
+
+        let positions = names.map(|name| self.position_of(name));
+        for Parameter { name, column_type, .. } in positions.map(|position| &self.parameters[position]) {
+            assert!(is_key_type(*column_type), "{name} is a {column_type}, which cannot be a key");
+        }
+
+        self.with_key_positions(&positions)
+    }
+
+    /// Like [`Procedure::with_keys`], for valid zero-based positions.
+    pub(crate) fn with_key_positions(self, positions: &[usize]) -> Procedure {
+        let key_types: Vec<_> = (0..positions.iter().max().map_or(0, |last| last + 1))
+            .map(|position| positions.contains(&position).then_some(self.parameters[position].column_type))
+            .collect();
+
+        self.with_footprint(move |ring, bytes| {
+            let mut reader = ParamReader::new(bytes).ok()?;
+            let mut footprint = Footprint::default();
+            for key_type in &key_types {
+                let raw = reader.next_param().ok()??;
+                if let Some(key_type) = key_type {
+                    footprint.add(ring, &value_of(&raw, *key_type).ok()?);
+                }
+            }
+
+            (!footprint.partitions.is_empty()).then_some(footprint)
+        })
+    }
+
+    fn position_of(&self, name: &str) -> usize {
+        let position = self.parameters.iter().position(|parameter| parameter.name == name);
+        position.unwrap_or_else(|| panic!("{} has no parameter {name}", self.name))
     }
 
     /// Lists the tables whose rows for the partitioning key should be prefetched into the CPU cache. Only the
@@ -234,6 +272,12 @@ impl Procedure {
         self.read_only = true;
         self
     }
+}
+
+/// Returns whether values of the type have a partition.
+pub(crate) fn is_key_type(column_type: Type) -> bool {
+    column_type.is_integer()
+        || matches!(column_type, Type::Varchar { .. } | Type::Varbinary { .. } | Type::Uuid)
 }
 
 /// A function that takes a [`Tx`] and up to twelve parameters.

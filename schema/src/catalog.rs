@@ -444,6 +444,8 @@ pub struct PartitionClause {
     pub table: TableId,
     pub column: usize,
     pub parameter: usize,
+    /// The indexes of further keys, whose partitions a PL/pgSQL procedure locks from the start.
+    pub other_parameters: Vec<usize>,
 }
 
 impl CompareOp {
@@ -525,6 +527,19 @@ impl Catalog {
 }
 
 impl TableDef {
+    /// Returns the columns of each ordered index: those of `indexes`, followed by those of `uniques`.
+    pub fn ordered_indexes(&self) -> impl Iterator<Item = &[usize]> {
+        let indexes = self.indexes.iter().map(|index| &index.columns[..]);
+        indexes.chain(self.uniques.iter().map(|key| &key.columns[..]))
+    }
+
+    /// Returns the position in [`TableDef::ordered_indexes`] of an index on exactly the named columns.
+    pub fn index_on(&self, names: &[&str]) -> Option<usize> {
+        self.ordered_indexes().position(|columns| {
+            columns.iter().map(|column| self.columns[*column].name.as_str()).eq(names.iter().copied())
+        })
+    }
+
     /// Creates the placeholder for a dropped table, which keeps the IDs of later tables stable.
     pub fn dropped(id: TableId) -> TableDef {
         let column = ColumnDef {

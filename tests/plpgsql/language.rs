@@ -226,3 +226,27 @@ fn recharge_card_matches_the_rust_procedure() {
     let messages = std::collections::BTreeSet::from_iter(rust.1[0].column::<String>("alert_message"));
     assert_eq!(messages.len(), 8, "{messages:?}");
 }
+
+#[test]
+fn call_locks_the_partitions_of_all_its_keys_from_the_start() {
+    let header =
+        |keys: &str| format!("(a int, b bigint, f float) PARTITION ON TABLE accounts COLUMN id {keys}");
+    let body = "BEGIN IF f > 0 THEN UPDATE accounts SET cents = 0 WHERE id = b; END IF; END";
+
+    for (keys, partitions_max) in [("PARAMETER a", 1), ("PARAMETER a, b", 2), ("PARAMETER 1, 0", 2)] {
+        let mut database = database(&header(keys), body);
+        let held = (2..=20).map(|other| {
+            database.call("p", (1, other, 0)).unwrap();
+            database.last_held().len()
+        });
+        assert_eq!(held.max(), Some(partitions_max), "{keys}");
+    }
+
+    let create = |keys| format!("CREATE PROCEDURE p{} LANGUAGE plpgsql AS $${body}$$", header(keys));
+    for keys in ["PARAMETER a, f", "PARAMETER a, 3"] {
+        assert!(rejection(TABLES, &create(keys)).unwrap().contains("each partitioning parameter"), "{keys}");
+    }
+
+    let catalog = ddl::parse(&format!("{TABLES} {}", create("PARAMETER a, b"))).unwrap();
+    assert!(ddl::render(&catalog).contains("PARAMETER 0, 1 AS"));
+}

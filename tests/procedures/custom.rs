@@ -23,6 +23,7 @@ schema! {
          );
          PARTITION TABLE sales ON COLUMN code;
          CREATE INDEX sales_by_time ON sales (code, at);
+         CREATE INDEX sales_by_product ON sales (product, at);
 
          CREATE STREAM winners PARTITION ON COLUMN code (code VARCHAR(20) NOT NULL, at TIMESTAMP NOT NULL);"
     }
@@ -91,6 +92,19 @@ fn outstanding(tx: &mut MultiTx<'_>) -> Result<(Decimal, i64), Abort> {
     Ok((owed, vouchers))
 }
 
+/// Returns a product's revenue in the last hour.
+fn revenue(tx: &mut MultiTx<'_>, product: String) -> Result<Decimal, Abort> {
+    let hour_ago = tx.now_us() - HOUR_US;
+    let mut total = Decimal::ZERO;
+    for partition in 0..tx.partitions() {
+        for sale in tx.partition(partition).sales().by_product_and_at().equal(&product).range(hour_ago..) {
+            total += sale.paid();
+        }
+    }
+
+    Ok(total)
+}
+
 /// Transfers money between two vouchers and returns their new balances.
 fn transfer(tx: &mut MultiTx<'_>, from: String, to: String, amount: Decimal) -> Result<Vec<Decimal>, Abort> {
     let mut balances = Vec::new();
@@ -129,7 +143,8 @@ fn registry() -> Registry {
         Procedure::single("Buy", ["code", "product"], buy),
         Procedure::single("Statement", ["code", "since"], statement).read_only(),
         Procedure::multi("Outstanding", [], outstanding).read_only(),
-        Procedure::multi("Transfer", ["from", "to", "amount"], transfer),
+        Procedure::multi("Revenue", ["product"], revenue).read_only(),
+        Procedure::multi("Transfer", ["from", "to", "amount"], transfer).with_keys(["from", "to"]),
         Procedure::multi("RaisePrices", ["percent"], raise_prices),
     ];
 
@@ -206,4 +221,30 @@ fn multi_partition_procedures_commit_atomically() {
 
     let price = cafe.partition_of("V-3").prices().get("latte").unwrap().price();
     assert_eq!(price, Decimal::new(464, 2), "the price must change in every partition");
+}
+
+#[test]
+fn index_range_selects_recent_sales_of_one_product() {
+    let mut cafe = cafe();
+    cafe.call("PRICES.insert", ("tea", 2)).unwrap();
+    cafe.call("Buy", ("V-7", "latte")).unwrap();
+
+    cafe.now_us += 2 * HOUR_US;
+    let paid = ["latte", "tea", "latte"].map(|product| cafe.call("Buy", ("V-7", product)).unwrap());
+    let expected = paid[0].get::<Decimal>("paid") + paid[2].get::<Decimal>("paid");
+    assert_eq!(cafe.call("Revenue", ("latte",)).unwrap().scalar::<Decimal>(), expected);
+}
+
+#[test]
+fn transfer_locks_only_the_partitions_of_its_keys() {
+    let mut cafe = cafe();
+    let mut locked = std::collections::BTreeSet::new();
+    for code in (10..30).map(|number| format!("V-{number}")) {
+        cafe.call("VOUCHERS.insert", (code.as_str(), 0, "Ada")).unwrap();
+        cafe.call("Transfer", ("V-7", code.as_str(), 1)).unwrap();
+        locked.insert(cafe.last_held().len());
+    }
+
+    assert_eq!(locked, [1, 2].into());
+    assert_eq!(cafe.call("Outstanding", ()).unwrap().get::<Decimal>("C1"), Decimal::from(20));
 }

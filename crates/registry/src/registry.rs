@@ -822,7 +822,8 @@ impl Registry {
                 let declared = self.declared.find(table).map(|id| self.declared.table(id));
                 let declared = declared.expect("a schema's tables are declared");
                 let stored = catalog.find(table).map(|id| catalog.table(id));
-                if let Some(reason) = compiled::difference(declared, stored) {
+                let difference = compiled::difference(declared, stored);
+                if let Some(reason) = difference.or_else(|| compiled::missing_index(declared, stored?)) {
                     let procedures =
                         if schema == 0 { "the server".to_string() } else { procedures.join(", ") };
                     return Err(RegistryError::Needed { procedures, table: table.clone(), reason });

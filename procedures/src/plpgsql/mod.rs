@@ -1,7 +1,7 @@
 //! PL/pgSQL stored procedures: the binding of a compiled program to calls and transactions.
 //!
 //! `PARTITION ON` affects only locking. A procedure is single-partition if all of its SQL uses the key
-//! parameter. Otherwise, it starts in the key's partition and restarts with the others that it needs.
+//! parameter. Otherwise, it starts in the partitions of its keys and restarts with the others that it needs.
 
 mod arguments;
 mod host;
@@ -13,17 +13,16 @@ pub use tollgate_plpgsql::{Cause, Diagnostic, Exception, Signature, SqlParameter
 pub use tollgate_schema::plpgsql::ParameterMode;
 
 use crate::{
-    Footprint, Kind, Procedure,
+    Kind, Procedure,
     callee::{Callee, Resolver},
-    parameter::{Parameter, value_of},
-    procedure::Code,
+    parameter::Parameter,
+    procedure::{Code, is_key_type},
 };
 use host::Transaction;
 use std::sync::Arc;
 use tollgate_plpgsql::{Program, Routine};
 use tollgate_schema::{
     catalog::{Catalog, ProcedureDecl},
-    codec::ParamReader,
     ddl::Position,
     plpgsql::{Origin, Plpgsql},
     types::Type,
@@ -95,20 +94,21 @@ pub(crate) fn compile(
     procedure.read_only = read_only;
     procedure.personal_reads = Some(personal_reads);
 
-    let clause = match &declaration.partition {
-        Some(clause) if kind == Kind::Multi => clause,
-        _ => return Ok(procedure),
+    let Some(clause) = &declaration.partition else { return Ok(procedure) };
+    let is_key = |position: &usize| {
+        let parameter = procedure.parameters.get(*position);
+        parameter.is_some_and(|key| !key.omittable && is_key_type(key.column_type))
     };
+    if !clause.other_parameters.iter().all(is_key) {
+        return Err(SqlError::syntax(
+            "each partitioning parameter must be an integer, string or binary input without a default",
+        ));
+    }
 
-    let position = clause.parameter;
-    let key_type = procedure.parameters[clause.parameter].column_type;
-    Ok(procedure.with_footprint(move |ring, bytes| {
-        let mut reader = ParamReader::new(bytes).ok()?;
-        let mut footprint = Footprint::default();
-        let key = std::iter::from_fn(|| reader.next_param().ok()?).nth(position)?;
-        footprint.add(ring, &value_of(&key, key_type).ok()?);
-        Some(footprint)
-    }))
+    if kind != Kind::Multi {
+        return Ok(procedure);
+    }
+    Ok(procedure.with_key_positions(&[&[clause.parameter], &clause.other_parameters[..]].concat()))
 }
 
 fn routine(id: usize, callee: &dyn Callee) -> Routine {

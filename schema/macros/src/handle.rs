@@ -2,9 +2,10 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use std::collections::BTreeMap;
 use tollgate_schema::catalog::{TableKind, TableOrganization};
 
-use crate::{column::Column, row::Table};
+use crate::{column::Column, names, row::Table};
 
 impl Table<'_> {
     /// Generates both handle types and their methods.
@@ -151,7 +152,7 @@ impl Table<'_> {
 
     fn table_reads(&self) -> Vec<Method> {
         let row_ref = &self.row_ref;
-        vec![
+        let mut methods = vec![
             Method {
                 doc: "Returns all rows in unspecified order.",
                 signature: quote!(scan(self) -> impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>),
@@ -164,7 +165,37 @@ impl Table<'_> {
                 body: quote!(self.store.count(self.id)),
                 call: quote!(count()),
             },
-        ]
+        ];
+
+        // Several indexes can have the same columns.
+        let mut indexes = BTreeMap::new();
+        for positions in self.def.ordered_indexes() {
+            let columns: Vec<_> = positions.iter().map(|position| &self.columns[*position]).collect();
+            let words: Vec<_> = columns.iter().map(|column| column.def.name.as_str()).collect();
+            indexes.entry(format!("BY_{}", words.join("_AND_"))).or_insert(columns);
+        }
+
+        methods.extend(indexes.iter().map(|(name, columns)| self.index_scan(name, columns)));
+        methods
+    }
+
+    /// Generates the method that starts a search of the index on `columns`.
+    fn index_scan(&self, name: &str, columns: &[&Column<'_>]) -> Method {
+        let row_ref = &self.row_ref;
+        let name = names::snake(name);
+        let column_names = columns.iter().map(|column| &column.def.name);
+        let lifetime = columns.iter().any(|column| column.is_in_tail()).then(|| quote!(<'k>));
+        let types = columns.iter().rfold(quote!(()), |rest, column| {
+            let value_type = column.value_type(&quote!('k));
+            quote!((#value_type, #rest))
+        });
+
+        Method {
+            doc: "Starts a search of the index on these columns.",
+            signature: quote!(#name #lifetime (self) -> __schema::typed::IndexScan<'t, #row_ref<'t>, #types>),
+            body: quote!(__schema::typed::IndexScan::new(self.store, self.id, &[#(#column_names),*])),
+            call: quote!(#name()),
+        }
     }
 
     /// Generates the method that looks up a view row by its `GROUP BY` columns.

@@ -123,6 +123,9 @@ fn write_procedure(out: &mut String, catalog: &Catalog, procedure: &ProcedureDec
         let table = catalog.table(clause.table);
         let column = &table.columns[clause.column].name;
         write!(out, " PARTITION ON TABLE {} COLUMN {column} PARAMETER {}", table.name, clause.parameter)?;
+        for parameter in &clause.other_parameters {
+            write!(out, ", {parameter}")?;
+        }
     }
 
     write_roles(out, &procedure.allow)?;

@@ -425,6 +425,7 @@ pub(super) struct PartitionOn {
     pub(super) table: Name,
     pub(super) column: Name,
     pub(super) parameter: usize,
+    pub(super) other_parameters: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -54,3 +54,13 @@ fn reads_as(stored: Type, compiled: Type) -> bool {
         (stored, compiled) => stored == compiled,
     }
 }
+
+/// Describes the first index that the compiled code can search but that the stored table lacks, if any.
+pub(crate) fn missing_index(compiled: &TableDef, stored: &TableDef) -> Option<String> {
+    let names_of = |columns: &[usize]| -> Vec<&str> {
+        columns.iter().map(|&column| compiled.columns[column].name.as_str()).collect()
+    };
+
+    let missing = compiled.ordered_indexes().map(names_of).find(|names| stored.index_on(names).is_none())?;
+    Some(format!("its index on ({}) would be dropped", missing.join(", ")))
+}

@@ -87,6 +87,13 @@ fn ddl_that_breaks_compiled_procedures_is_rejected() {
              RechargeCard: its storage organization would change"
         ],
     );
+    check(
+        "DROP INDEX card_events_by_station",
+        expect![
+            "table CARD_EVENTS must match the definition compiled into ValidateEntry, ProcessExit, \
+             RechargeCard: its index on (STATION_ID, DATE_TIME, CARD_ID) would be dropped"
+        ],
+    );
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Runtime support for the code that `tollgate_schema_macros::schema!` generates: store access, row images,
 //! and direct loads of fixed-width columns. Most items are meant to be called only by generated code.
 
+mod index;
 mod scalar;
 mod tail;
 mod write;
 
+pub use index::{IndexRows, IndexScan, KeyValue};
 pub use scalar::{Scalar, is_null, load, load_nullable, null_check, store, store_nullable};
 pub use tail::{Change, Tail};
 pub use write::{delete_equal, insert, update, update_fixed};

@@ -94,6 +94,7 @@ impl Builder {
             return Err(DdlError::at(clause.column.at, message));
         }
 
-        Ok(PartitionClause { table: id, column, parameter: clause.parameter })
+        let other_parameters = clause.other_parameters.clone();
+        Ok(PartitionClause { table: id, column, parameter: clause.parameter, other_parameters })
     }
 }

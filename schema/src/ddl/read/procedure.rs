@@ -114,7 +114,7 @@ pub(super) fn unqualified_name(Name { text, at }: &Name) -> Result<Name> {
     Ok(Name { text: last.to_owned(), at: *at })
 }
 
-/// Parses `ON TABLE t COLUMN c [PARAMETER n|name]` after `PARTITION`.
+/// Parses `ON TABLE t COLUMN c [PARAMETER n|name]` after `PARTITION`. PL/pgSQL can list several parameters.
 pub(super) fn partition_on(tokens: &mut Tokens<'_>, signature: Option<&Plpgsql>) -> Result<PartitionOn> {
     tokens.expect("ON")?;
     tokens.expect("TABLE")?;
@@ -122,26 +122,34 @@ pub(super) fn partition_on(tokens: &mut Tokens<'_>, signature: Option<&Plpgsql>)
     tokens.expect("COLUMN")?;
     let column = tokens.name("a column name")?;
 
-    let mut parameter = 0;
-    let has_parameter = tokens.accept("PARAMETER");
+    if !tokens.accept("PARAMETER") {
+        return Ok(PartitionOn { table, column, parameter: 0, other_parameters: Vec::new() });
+    }
+
+    let parameter = key_parameter(tokens, signature)?;
+    let mut other_parameters = Vec::new();
+    while signature.is_some() && tokens.accept(",") {
+        other_parameters.push(key_parameter(tokens, signature)?);
+    }
+
+    Ok(PartitionOn { table, column, parameter, other_parameters })
+}
+
+/// Parses the name or the index of a parameter, and returns its index.
+fn key_parameter(tokens: &mut Tokens<'_>, signature: Option<&Plpgsql>) -> Result<usize> {
+    const PARAMETERS_MAX: u64 = 1025;
+
     if let Some(signature) = signature
-        && has_parameter
         && tokens.peek().is_name()
     {
         let error = tokens.expected("the name of an IN or INOUT parameter");
         let name = plpgsql::parameter_name(tokens)?;
-        parameter = signature.inputs().position(|input| input.name == name).ok_or(error)? as u64;
-    } else if has_parameter {
-        const PARAMETERS_MAX: u64 = 1025;
-
-        let error = tokens.expected("a zero-based parameter index");
-        parameter = tokens.number("a zero-based parameter index")?;
-        if parameter >= PARAMETERS_MAX {
-            return Err(error);
-        }
+        return signature.inputs().position(|input| input.name == name).ok_or(error);
     }
 
-    Ok(PartitionOn { table, column, parameter: parameter as usize })
+    let error = tokens.expected("a zero-based parameter index");
+    let parameter = tokens.number("a zero-based parameter index")?;
+    if parameter < PARAMETERS_MAX { Ok(parameter as usize) } else { Err(error) }
 }
 
 /// Reads a procedure body: a single statement or a `BEGIN … END` block.
