@@ -195,3 +195,90 @@ fn call_runs_every_kind_of_procedure() {
         assert_like(&client.sync(), &format!("1; 2; D {row}; C CALL; Z I"));
     }
 }
+
+#[test]
+fn repeated_event_does_not_repeat_the_effects_of_a_procedure() {
+    let directory = tempfile::tempdir().unwrap();
+    let pack = directory.path().join("shop");
+    fs::create_dir(&pack).unwrap();
+
+    let schema = "CREATE TABLE pays (card BIGINT NOT NULL, id VARCHAR(9) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE pays ON COLUMN card; CREATE INDEX by_card ON pays (card, at);
+        CREATE TABLE payouts (card BIGINT);";
+    let policy = "policy = 'pay'\nprocedure = 'Pay'\nentities = { holder = 'card' }
+        event = { table = 'pays', time = 'at', id = 'id' }\notherwise.action = 'APPROVE'
+        [[rule]]\nname = 'many'\naction = 'REJECT'\nreason = 'Many payments'
+        when = 'holder.pays.within(\"1h\").size() >= 5'";
+    fs::write(pack.join("schema.sql"), schema).unwrap();
+    fs::write(pack.join("pay.toml"), policy).unwrap();
+
+    let server = Server::with(&Settings { packs: vec![pack], ..Settings::default() });
+    let mut client = PostgresClient::connect(server.postgres);
+    let pay = "INSERT INTO payouts VALUES (1); SELECT action INTO result FROM shop.pay(1, event);";
+    let handler = "EXCEPTION WHEN unique_violation THEN result := 'RETRY';";
+    client.query(&procedure("plain(event text, OUT result text)", &format!("BEGIN {pay} END")));
+    client.query(&procedure("handled(event text, OUT result text)", &format!("BEGIN {pay} {handler} END")));
+
+    for (call, expected) in [
+        ("plain('a')", "T; D APPROVE; C CALL"),
+        ("plain('a')", "E 23505: policy shop.pay has already decided…"),
+        ("handled('a')", "T; D RETRY; C CALL"),
+        ("handled('b')", "T; D APPROVE; C CALL"),
+        // A client that calls the policy directly still gets the original response.
+        ("Pay(1, 'a')", "T; D …APPROVE…; C CALL"),
+    ] {
+        assert_like(&client.query(&format!("CALL {call}")), &format!("{expected}; Z I"));
+    }
+
+    assert_like(&client.query("SELECT count(*) FROM payouts"), "T; D 2; C …");
+}
+
+/// Runs the prepared statement `s` with parameters in text format.
+fn execute(client: &mut PostgresClient, values: &[Option<&str>]) -> String {
+    let mut bind = b"\0s\0\0\0".to_vec();
+    bind.extend((values.len() as u16).to_be_bytes());
+    for value in values {
+        bind.extend(value.map_or(-1, |text| text.len() as i32).to_be_bytes());
+        bind.extend(value.unwrap_or_default().as_bytes());
+    }
+    bind.extend([0, 0]);
+
+    client.send("B", bind);
+    client.execute("", 0);
+    client.sync()
+}
+
+#[test]
+fn prepared_call_follows_its_values_procedure_and_session() {
+    let (_server, mut client) = start();
+    let define = |client: &mut PostgresClient, parameters: &str| {
+        let body = "BEGIN result := concat_ws(' ', a, b, extract(epoch FROM at)::bigint, id); END";
+        let head = format!("echo({parameters}, at timestamptz, id uuid, OUT result text)");
+        client.query("DROP PROCEDURE IF EXISTS echo");
+        assert_like(&client.query(&procedure(&head, body)), "C CREATE…");
+    };
+
+    define(&mut client, "a smallint, b text");
+    client.send("P", "s\0CALL echo(a => $1::bigint, b => $2, at => '1970-01-02 00:00', id => $3)\0\0\0");
+    assert_eq!(client.sync(), "1; Z I");
+
+    let id = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+    for (values, expected) in [
+        ([Some("1"), Some("x"), None], "D 1 x 86400; C CALL".to_string()),
+        ([Some("2"), None, Some(&id.to_uppercase()[..])], format!("D 2 86400 {id}; C CALL")),
+        ([Some("70000"), None, None], "E 22003: …".to_string()),
+        ([None, Some("y"), None], "D y 86400; C CALL".to_string()),
+    ] {
+        assert_like(&execute(&mut client, &values), &format!("2; {expected}; Z I"));
+    }
+
+    let values = [Some("3"), Some("z"), None];
+    define(&mut client, "b text, a bigint");
+    assert_eq!(execute(&mut client, &values), "2; D 3 z 86400; C CALL; Z I");
+
+    client.query("SET TIME ZONE 'Asia/Tokyo'");
+    assert_eq!(execute(&mut client, &values), "2; D 3 z 54000; C CALL; Z I");
+
+    client.query("DROP PROCEDURE echo");
+    assert_like(&execute(&mut client, &values), "2; E 42883: …; Z I");
+}

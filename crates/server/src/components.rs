@@ -230,6 +230,7 @@ fn sql_service(core: &Core, change_control: ChangeControl, latency: Arc<Latency>
             &core.config.limits,
         )),
         views: Arc::default(),
+        call_plans: Arc::default(),
     }
 }
 

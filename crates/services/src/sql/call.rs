@@ -1,7 +1,7 @@
 //! The CALL statement. It evaluates its arguments and then submits an ordinary procedure call, so it needs
 //! permission to call the procedure rather than permission to run SQL.
 
-use super::{Description, Reason, Request, SqlService, StatementResult, prove_leadership};
+use super::{Description, Reason, Request, SqlService, StatementResult, call_plans, prove_leadership};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
@@ -31,6 +31,9 @@ use tollgate_sys::{clock, offload};
 
 /// The limit on the total size of the evaluated arguments, which can be far larger than the statement.
 const ARGUMENT_BYTES_MAX: usize = 16 << 20;
+
+/// The work, measured in rows, that the arguments of a cached plan may do on the network thread.
+const CACHED_PLAN_ROWS_MAX: usize = 1_000;
 
 /// The notices that a called procedure has raised. Clones share them.
 pub type Notices = Arc<Mutex<Vec<Diagnostic>>>;
@@ -72,21 +75,16 @@ pub(super) async fn run(
 ) -> Result<Vec<StatementResult>, Reason> {
     let request = Arc::new(request);
     let bind = |id, procedure: &Arc<Procedure>, plan: CallPlan, monitor: Monitor<'_>| {
-        let mut environment = Environment {
-            parameters: &[],
-            now_us: clock::wall_us(),
-            random: super::random(),
-            clock: Some(&super::CLOCK),
-            ring: None,
-            memory_bytes: limits::QUERY_BYTES_MAX,
-            watch: monitor,
-        };
-
-        let row = plan.arguments.execute(Partitions::Stores(&[]), &mut environment, 1)?.rows.remove(0);
-        Ok((id, procedure.clone(), encode(procedure, plan.positions, row)?))
+        Ok((id, procedure.clone(), evaluate_arguments(procedure, &plan, &[], monitor)?))
     };
 
-    let (id, procedure, parameters) = with_plan(service, context, request.clone(), true, bind).await?;
+    let (id, procedure, parameters) = match bind_cached_plan(service, context, &request) {
+        Some(bound) => {
+            context.caller().check_call(&service.router.registry(), bound.0)?;
+            bound
+        }
+        None => with_plan(service, context, request.clone(), true, bind).await?,
+    };
     context.check()?;
 
     let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
@@ -112,6 +110,48 @@ pub(super) async fn run(
     })
 }
 
+/// Returns the procedure and its encoded parameters, if the statement has a valid cached plan. Returns `None`
+/// for every error too, because planning the statement again reports it with its position.
+fn bind_cached_plan(
+    service: &SqlService,
+    context: &RequestContext,
+    request: &Request,
+) -> Option<(ProcedureId, Arc<Procedure>, Vec<u8>)> {
+    let prepared = service.call_plans.get(request)?;
+    let values = call_plans::typed_values(request)?;
+
+    let id = service.router.admit(&prepared.name).ok()?;
+    let procedure = service.router.registry().get(id).procedure.clone();
+    if !prepared.is_for(&procedure) || request.is_read_only && !procedure.read_only {
+        return None;
+    }
+
+    let mut monitor = with_work_limit(CACHED_PLAN_ROWS_MAX, context.monitor());
+    let parameters = evaluate_arguments(&procedure, &prepared.plan, &values, &mut monitor).ok()?;
+    Some((id, procedure, parameters))
+}
+
+/// Returns the encoded parameters of a call. `values` are those of the placeholders that the plan lacks.
+fn evaluate_arguments(
+    procedure: &Procedure,
+    plan: &CallPlan,
+    values: &[Datum],
+    monitor: Monitor<'_>,
+) -> Result<Vec<u8>, SqlError> {
+    let mut environment = Environment {
+        parameters: values,
+        now_us: clock::wall_us(),
+        random: super::random(),
+        clock: Some(&super::CLOCK),
+        ring: None,
+        memory_bytes: limits::QUERY_BYTES_MAX,
+        watch: monitor,
+    };
+
+    let row = plan.arguments.execute(Partitions::Stores(&[]), &mut environment, 1)?.rows.remove(0);
+    encode(procedure, &plan.positions, row)
+}
+
 /// Resolves, authorizes and plans the call off the network thread, and passes the plan to `finish` there.
 ///
 /// The first attempt has a work limit, so that payments do not wait for a CALL with slow arguments. Such a
@@ -124,6 +164,7 @@ async fn with_plan<T: Send + 'static>(
     finish: fn(ProcedureId, &Arc<Procedure>, CallPlan, Monitor<'_>) -> Result<T, SqlError>,
 ) -> Result<T, Reason> {
     let router = service.router.clone();
+    let call_plans = service.call_plans.clone();
     let planner = context.clone();
 
     let plan = move |rows_max: usize| -> Result<T, Reason> {
@@ -155,7 +196,16 @@ async fn with_plan<T: Send + 'static>(
             ..PlanContext::new(&no_tables)
         };
 
-        let plan = call.plan(&parameters(procedure), &context)?;
+        let parameters = parameters(procedure);
+        let plan = call.plan(&parameters, &context)?;
+        if will_run
+            && call_plans::typed_values(&request).is_some()
+            && call.has_simple_arguments(&parameters)
+            && let Ok(generic) = call.plan(&parameters, &PlanContext { values: None, ..context })
+        {
+            call_plans.insert(&request, call.name(), procedure, generic);
+        }
+
         Ok(finish(id, procedure, plan, &mut with_work_limit(rows_max, planner.monitor()))?)
     };
 
@@ -212,18 +262,20 @@ fn parameters(procedure: &Procedure) -> Vec<CallParameter> {
     }
 }
 
-fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> Result<Vec<u8>, SqlError> {
+fn encode(procedure: &Procedure, positions: &[usize], values: Vec<Datum>) -> Result<Vec<u8>, SqlError> {
     if values.iter().map(Datum::bytes).sum::<usize>() > ARGUMENT_BYTES_MAX {
         let message = format!("the arguments exceed {} MiB; split the call", ARGUMENT_BYTES_MAX >> 20);
         return Err(SqlError::new(ErrorKind::Limit, message));
     }
 
-    let mut arguments = vec![None; parameters(procedure).len()];
-    for (position, value) in positions.into_iter().zip(values) {
-        arguments[position] = Some(value);
+    let signature = procedure.signature.as_ref();
+    let count = signature.map_or(procedure.parameters.len(), |signature| signature.parameters.len());
+    let mut arguments = vec![None; count];
+    for (position, value) in positions.iter().zip(values) {
+        arguments[*position] = Some(value);
     }
 
-    if let Some(signature) = &procedure.signature {
+    if let Some(signature) = signature {
         let inputs = arguments
             .into_iter()
             .zip(&signature.parameters)

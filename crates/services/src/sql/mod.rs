@@ -8,6 +8,7 @@
 mod access;
 mod batch;
 mod call;
+mod call_plans;
 mod error;
 mod read;
 pub mod system_procedures;
@@ -16,6 +17,7 @@ mod write;
 pub use access::readable_views;
 pub use batch::{Batch, BatchEntry, BatchMode, BatchStatement, Trial};
 pub use call::Notices;
+pub use call_plans::CallPlans;
 pub use error::{Reason, StatementError};
 pub use tollgate_procedures::plpgsql::Diagnostic;
 
@@ -70,6 +72,7 @@ pub struct SqlService {
     pub change_control: ChangeControl,
     pub resources: Arc<RequestResources>,
     pub views: Arc<SnapshotCache>,
+    pub call_plans: Arc<CallPlans>,
 }
 
 /// A SQL script and its execution options.

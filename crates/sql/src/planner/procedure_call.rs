@@ -51,6 +51,17 @@ impl<'s> ProcedureCall<'s> {
         Vec::from_iter(parts.skip_while(|part| part.eq_ignore_ascii_case("public"))).join(".")
     }
 
+    /// Returns whether each argument is a placeholder or a literal, with at most one cast. Such arguments are
+    /// cheap to evaluate, and their plan does not depend on the values.
+    pub fn has_simple_arguments(&self, parameters: &[CallParameter]) -> bool {
+        let is_simple = |(_, argument): &(usize, &ast::Expr)| match argument {
+            ast::Expr::Cast { expr, .. } => matches!(**expr, ast::Expr::Value(_)),
+            other => matches!(other, ast::Expr::Value(_)),
+        };
+
+        self.arguments(parameters).is_ok_and(|arguments| arguments.iter().all(is_simple))
+    }
+
     /// Plans the arguments.
     ///
     /// # Errors
