@@ -193,6 +193,54 @@ fn forwarded_writes_apply_once_when_only_their_replies_are_lost() {
     assert_invisible(cluster, |_, _| network.drop_next_replies());
 }
 
+#[test]
+fn forwarded_batches_decide_each_event_once_when_the_leader_is_killed() {
+    let pack = concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/payments");
+    let mut cluster = Cluster::start(&Settings { packs: vec![pack.into()], ..Settings::default() });
+    let leader = cluster.leader();
+    let followers = [1, 2].map(|offset| cluster.nodes[(leader + offset) % 3].http);
+
+    // The events have no IDs, so only the receipts keep a resubmission from repeating them.
+    let event = |user: i64| {
+        let fields = r#""merchant_id":"m","payment_method":"card""#;
+        format!(r#"{{"user_id":"u{user}","transaction_amount":{},{fields}}}"#, user % 10)
+    };
+    let batch = Vec::from_iter((0..40).map(event)).join("\n");
+    let decided = AtomicI64::new(0);
+    let stop = AtomicBool::new(false);
+
+    let send_batches = |address| {
+        while !stop.load(Relaxed) {
+            let reply = http::post(address, "/api/v1/risk/assess", "application/x-ndjson", &batch).unwrap();
+            assert_eq!((reply.status, reply.body.lines().count()), (200, 40), "{}", reply.body);
+
+            for (user, line) in reply.body.lines().enumerate() {
+                let valid = format!(r#""user_id":"u{user}""#);
+                assert!(line.contains(if user % 10 == 0 { r#""status":422"# } else { &valid }), "{line}");
+            }
+            decided.fetch_add(36, Relaxed);
+        }
+    };
+
+    thread::scope(|scope| {
+        let clients = followers.map(|address| scope.spawn(move || send_batches(address)));
+        let wait_for_progress = || {
+            let wanted = decided.load(Relaxed) + 200;
+            wait::until_true(|| decided.load(Relaxed) > wanted || clients.iter().any(|it| it.is_finished()))
+        };
+
+        let before = wait_for_progress();
+        cluster.nodes[leader].kill();
+        let after = wait_for_progress();
+        stop.store(true, Relaxed);
+        before.and(after).expect("the clients make progress");
+    });
+
+    let mut session = PostgresClient::connect(cluster.nodes[(leader + 1) % 3].postgres);
+    let stored = session.query("SELECT count(*) FROM risk_assessments");
+    assert_eq!(stored, format!("T; D {}; C SELECT 1; Z I", decided.load(Relaxed)));
+}
+
 /// Calls `procedure` through a follower, and expects that only the first leader ever runs it.
 fn assert_not_resubmitted(procedure: &'static str, reason: &str, meanwhile: impl FnOnce(&mut Server)) {
     let sections = "[procedures]\ntime_limit_ms = 3_600_000\n";

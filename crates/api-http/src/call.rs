@@ -50,6 +50,12 @@ impl Reply {
     }
 }
 
+impl From<single::Reply> for Reply {
+    fn from(single::Reply { frame, is_repeated }: single::Reply) -> Reply {
+        Reply { frame, is_replayed: is_repeated }
+    }
+}
+
 /// Encodes a response as JSON within the request's memory budget.
 pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>> {
     ResponseBuffer::new().fill(|out| serde_json::to_writer(out, value))
@@ -60,22 +66,28 @@ pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Res
     reply(submit_prepared(context, call.prepare(&context.router)?, Duration::MAX).await?).await
 }
 
-/// Submits a prepared call to its executor. Waits for a flush if memory is short, and then for queue space
-/// for `HTTP_ADMISSION_MAX_MS`, but no longer than `max_wait` in total.
+/// Submits a prepared call to its executor. See [`admitted_within`].
 pub(crate) async fn submit_prepared(
     context: &HttpContext,
     call: SingleCall<'_>,
     max_wait: Duration,
 ) -> Result<Pending, AdmissionError> {
+    admitted_within(context, max_wait, call.submit_prepared(&context.router, &context.latency)).await
+}
+
+/// Awaits a submission. Waits for a flush if memory is short, and then for queue space for
+/// `HTTP_ADMISSION_MAX_MS`, but no longer than `max_wait` in total.
+pub(crate) async fn admitted_within<T>(
+    context: &HttpContext,
+    max_wait: Duration,
+    submission: impl Future<Output = Result<T, AdmissionError>>,
+) -> Result<T, AdmissionError> {
     let queue_wait = Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS);
     let timeout = max_wait.min(context.router.flush_wait_max() + queue_wait);
 
-    let submitted =
-        tokio::time::timeout(timeout, call.submit_prepared(&context.router, &context.latency)).await;
-    submitted.unwrap_or(Err(AdmissionError::Busy))
+    tokio::time::timeout(timeout, submission).await.unwrap_or(Err(AdmissionError::Busy))
 }
 
 pub(crate) async fn reply(pending: Pending) -> Result<Reply, CallError> {
-    let single::Reply { frame, is_repeated } = pending.reply().await?;
-    Ok(Reply { frame, is_replayed: is_repeated })
+    Ok(pending.reply().await?.into())
 }

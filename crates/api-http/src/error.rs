@@ -89,6 +89,19 @@ impl ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message.to_string())
     }
 
+    /// Returns the error as clients see it, with card numbers redacted.
+    pub(crate) fn into_details(self) -> ErrorDetails {
+        let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
+        ErrorDetails {
+            code: self.code.to_string(),
+            message: redact::text(&self.message).into_owned(),
+            parameter: self.parameter.map(|name| redact::text(&name).into_owned()),
+            line,
+            column,
+            sqlstate: self.sqlstate.map(String::from),
+        }
+    }
+
     /// Fails if the call was executed but its result exceeds the maximum response size.
     pub(crate) fn check(response: &VoltResponse<'_>) -> Result<()> {
         let text = response.status_text.unwrap_or_default();
@@ -273,18 +286,9 @@ impl From<SchemaRejection> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
-        let details = ErrorDetails {
-            code: self.code.to_string(),
-            message: redact::text(&self.message).into_owned(),
-            parameter: self.parameter.map(|name| redact::text(&name).into_owned()),
-            line,
-            column,
-            sqlstate: self.sqlstate.map(String::from),
-        };
-
-        let mut response = (self.status, axum::Json(ErrorResponse { error: details })).into_response();
-        if let Some(seconds) = self.retry_after_s {
+        let ApiError { status, retry_after_s, .. } = self;
+        let mut response = (status, axum::Json(ErrorResponse { error: self.into_details() })).into_response();
+        if let Some(seconds) = retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
 

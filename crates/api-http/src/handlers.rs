@@ -5,7 +5,7 @@ use crate::{
     access::{self, Action},
     body, budget,
     error::Result,
-    policies, query_check, revocation,
+    policies, policy_batches, query_check, revocation,
     routing::{MatchedRoute, Protocol, Requirement, RouteTable},
     spans,
 };
@@ -125,6 +125,11 @@ impl Handlers {
 
         query_check::check(route, &head.uri)?;
         caller.refresh();
+        if policy_batches::is_batch(&head.headers) {
+            return Box::pin(policy_batches::decide(&self.context, &caller, policy, &head, &body, started))
+                .await;
+        }
+
         Ok(policies::decide(&self.context, &caller, policy, &head, &body, started).await?.into_response())
     }
 

@@ -26,6 +26,7 @@ pub mod model_files;
 mod origins;
 pub mod parameters;
 pub mod policies;
+pub mod policy_batches;
 pub mod procedures;
 mod query_check;
 mod relay;

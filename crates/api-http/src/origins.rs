@@ -164,7 +164,7 @@ fn check_content_type(protocol: Protocol, request: &Parts) -> Result<()> {
 
         // HTML forms cannot send these content types either.
         let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
-        (is_message && protocol == Protocol::Policy)
+        (protocol == Protocol::Policy && (is_message || crate::policy_batches::is_batch(headers)))
             || kind == "application/json"
             || (kind.starts_with("application/") && kind.ends_with("+json"))
     };
@@ -183,7 +183,7 @@ fn check_content_type(protocol: Protocol, request: &Parts) -> Result<()> {
     let text = match protocol {
         Protocol::Policy => {
             "missing or unsupported content type; add the header Content-Type: application/json, \
-             application/xml or application/octet-stream"
+             application/x-ndjson, application/xml or application/octet-stream"
         }
         _ => "request body must be JSON; add the header Content-Type: application/json",
     };

@@ -41,7 +41,7 @@ pub(crate) const PAST_DEADLINE: &str = "Not evaluated within the deadline";
 /// The query parameter that evaluates an event without storing anything.
 pub const DRY_RUN: &str = "dry_run";
 
-static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
+pub(crate) static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
 /// The response of a policy's HTTP endpoint.
 pub(crate) struct PolicyResponse {
@@ -125,17 +125,8 @@ pub(crate) async fn decide(
         let error = match evaluate(context, &policy, procedure, body, identity, deadline, &mut warning).await
         {
             Ok(Some(reply)) => {
-                let (shape, row) = decode_reply(context, uri, policy, &reply)?;
-                let mut response = match shape {
-                    ReplyShape::Current(policy) => respond(StatusCode::OK, &policy, &row, started),
-                    ReplyShape::Historical(names) => {
-                        PolicyResponse::json(StatusCode::OK, json_response::json_from_columns(&names, &row))
-                    }
-                };
-                if is_dry_run {
-                    append_details(&row, &mut response.body);
-                }
-
+                let json = reply_json(context, uri, policy, &reply, started)?;
+                let response = PolicyResponse::json(StatusCode::OK, json);
                 return Ok(PolicyResponse { is_replayed: reply.is_replayed, warning, ..response });
             }
             Ok(None) => {
@@ -229,7 +220,7 @@ async fn evaluate(
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
-fn encode_event(
+pub(crate) fn encode_event(
     context: &HttpContext,
     policy: &Policy,
     body: &[u8],
@@ -278,7 +269,9 @@ fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], started: Instan
         clock::wall_us(),
         PAST_DEADLINE,
     );
-    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(AdmissionError::Parameter)?, started))
+
+    let json = row_json(policy, &row.map_err(AdmissionError::Parameter)?, started);
+    Ok(PolicyResponse::json(StatusCode::ACCEPTED, json))
 }
 
 /// The source of the field names for a reply's values.
@@ -322,14 +315,34 @@ pub(crate) fn decode_reply(
     Ok((shape, row))
 }
 
-fn respond(status: StatusCode, policy: &Policy, row: &[Value], started: Instant) -> PolicyResponse {
+/// Converts a reply to the JSON object that the caller receives.
+pub(crate) fn reply_json(
+    context: &HttpContext,
+    uri: &Uri,
+    policy: Arc<Policy>,
+    reply: &Reply,
+    started: Instant,
+) -> Result<Vec<u8>> {
+    let (shape, row) = decode_reply(context, uri, policy, reply)?;
+    let mut json = match shape {
+        ReplyShape::Current(policy) => row_json(&policy, &row, started),
+        ReplyShape::Historical(names) => json_response::json_from_columns(&names, &row),
+    };
+
+    if is_dry_run(uri)? {
+        append_details(&row, &mut json);
+    }
+    Ok(json)
+}
+
+fn row_json(policy: &Policy, row: &[Value], started: Instant) -> Vec<u8> {
     let mut json = Vec::with_capacity(512);
     json_response::write_json(policy, row, started.elapsed().as_micros() as f64 / 1000.0, &mut json);
-    PolicyResponse::json(status, json)
+    json
 }
 
 /// Replaces the parameter name in an error with the name of the request field that the caller sent.
-fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
+pub(crate) fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
     // A field can have the name of a column that is mapped to another field.
     if let Some(parameter) = &mut error.parameter
         && let Some(http) = &policy.trigger.http

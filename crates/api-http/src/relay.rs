@@ -62,6 +62,10 @@ const CHANNEL_CLOSED: &str = "tollgate-channel-closed";
 /// nodes.
 const CLIENT_IDENTITY: &str = "tollgate-voucher";
 
+/// A response extension for a body that can report errors despite status 200.
+#[derive(Clone, Copy)]
+pub(crate) struct HidesErrors;
+
 /// The request forwarder, with its pool of connections to the leader.
 pub(crate) struct Relay {
     cluster: Arc<Cluster>,
@@ -244,7 +248,8 @@ impl Relay {
 
         let response = outcome.into_response();
         // These interfaces report errors with status 200.
-        let hides_errors = matches!(route.properties.protocol, Protocol::VoltDb | Protocol::Mcp);
+        let hides_errors = matches!(route.properties.protocol, Protocol::VoltDb | Protocol::Mcp)
+            || response.extensions().get::<HidesErrors>().is_some();
         let may_have_failed = hides_errors || !response.status().is_success();
         if may_have_failed
             && !self.cluster.is_open(channel)

@@ -183,6 +183,9 @@ pub const EXECUTOR_TICK_MS: u64 = 50;
 /// Maximum size of an HTTP request body.
 pub const HTTP_BODY_BYTES_MAX: usize = 2 << 20;
 
+/// Maximum events in one batch for a policy endpoint. A batch delays the later calls for its keys.
+pub const HTTP_BATCH_EVENTS_MAX: usize = 1000;
+
 /// Maximum values to tokenize in one request. The work runs on a thread that serves other connections.
 pub const TOKEN_NUMBERS_MAX: usize = 1000;
 

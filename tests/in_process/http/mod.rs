@@ -1,5 +1,6 @@
 //! Tests of the HTTP port of an in-process server, over real sockets.
 
+mod batches;
 mod calls;
 mod connections;
 mod console;

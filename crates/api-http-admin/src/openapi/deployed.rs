@@ -182,13 +182,22 @@ impl Builder<'_> {
             responses["204"] = json!({ "description": "The message was processed and needs no response" });
         }
 
-        let operation = json!({
+        let mut operation = json!({
             "tags": ["policies"],
             "summary": format!("Evaluate an event with the policy {name}"),
             "parameters": options,
             "requestBody": { "required": true, "content": content(&request) },
             "responses": responses,
         });
+
+        // A second media type would change the signature of this operation in generated clients.
+        if matches!(endpoint.format, Format::Json) {
+            let media_type = tollgate_api_http::policy_batches::MEDIA_TYPE;
+            let batches =
+                format!("To send a batch, use the content type {media_type} and one event per line.");
+            operation["description"] = batches.into();
+        }
+
         self.add_operation(&endpoint.path, &format!("decide {name}"), operation);
     }
 

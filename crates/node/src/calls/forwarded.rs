@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 use tollgate_engine::{
     call::{Arrival, Batch, ReplySink},
@@ -33,8 +33,10 @@ tokio::task_local! {
 pub struct Request {
     channel: Arc<Channel>,
     id: u64,
-    /// Set only for a batch call, which uses its row numbers as step IDs.
+    /// Set only for a batch call of the VoltDB protocol.
     write_failure: Option<FailureWriter>,
+    /// Whether the handles of the calls are their step IDs, as the row numbers of a batch are.
+    has_handles_as_steps: AtomicBool,
     calls: AtomicU64,
     has_committed: bool,
     unclaimed: Mutex<CommittedSteps>,
@@ -47,10 +49,16 @@ impl Request {
             channel: channel.clone(),
             id,
             write_failure,
+            has_handles_as_steps: AtomicBool::new(write_failure.is_some()),
             calls: AtomicU64::new(0),
             has_committed: !committed.is_empty(),
             unclaimed: Mutex::new(committed),
         })
+    }
+
+    /// Identifies the request's client calls by their handles instead of by counting them.
+    pub(super) fn use_handles_as_steps(&self) {
+        self.has_handles_as_steps.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether an earlier attempt committed a transaction that the current attempt has not submitted
@@ -71,12 +79,12 @@ impl Request {
             // A handler derives its system calls from the current data, which an earlier attempt may have
             // changed. A system call is therefore a duplicate only if its parameters match. Once an earlier
             // attempt has committed, any other system call that writes is rejected below.
-            let step = match self.write_failure {
-                Some(_) => call.handle as u64,
-                None if procedure.internal => {
-                    system_step(&procedure.name) | u64::from(crc32c::crc32c(batch.parameters(&call)))
-                }
-                None => self.calls.fetch_add(1, Ordering::Relaxed),
+            let step = if procedure.internal {
+                system_step(&procedure.name) | u64::from(crc32c::crc32c(batch.parameters(&call)))
+            } else if self.has_handles_as_steps.load(Ordering::Relaxed) {
+                call.handle as u64
+            } else {
+                self.calls.fetch_add(1, Ordering::Relaxed)
             };
 
             // Schema changes cannot be matched by their parameter, which is only a process-local task number.

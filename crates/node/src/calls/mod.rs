@@ -3,6 +3,7 @@
 //! - [`router`] routes a client's call to its partitions.
 //! - [`system`] calls system procedures on behalf of the server.
 //! - [`single`] runs one client call for a front end that awaits the reply.
+//! - [`batch`] does the same for many calls of one procedure.
 //! - [`stream_read`] delivers stream rows to readers.
 //! - [`schema_change`] applies schema changes.
 //! - [`models`] uploads, loads and removes model files.
@@ -10,6 +11,7 @@
 //! - [`request`] limits and measures the work of SQL and other requests that run alongside calls.
 //! - [`forwarded`] runs a forwarded request exactly once.
 
+pub mod batch;
 pub mod change_control;
 pub mod forwarded;
 pub mod latency;

@@ -1,0 +1,168 @@
+//! Submits many calls of one procedure together, and lets the front end await all their replies.
+
+use super::{
+    CallError, forwarded,
+    latency::Latency,
+    router::{AdmissionError, CallRouter},
+    single::Reply,
+};
+use crate::runtime::mailbox::RunOn;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tollgate_engine::{
+    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
+    failure::FailedCall,
+};
+use tollgate_procedures::interrupt::ReservationError;
+use tollgate_registry::registry::ProcedureId;
+use tollgate_schema::codec::{
+    frame::{self, Frame},
+    response::Response,
+};
+use tollgate_sys::{clock, memory_pool::Reservation};
+
+/// The number that the front end gave to a call, and the call's outcome.
+pub type NumberedOutcome = (u32, Result<Reply, CallError>);
+
+/// Calls of one procedure. Each is its own transaction, and those that share a key run in order.
+pub struct CallBatch {
+    procedure: ProcedureId,
+    bytes: Vec<u8>,
+    calls: Vec<Call>,
+}
+
+impl CallBatch {
+    /// Creates an empty batch for a procedure that the router has admitted.
+    pub fn new(procedure: ProcedureId) -> CallBatch {
+        CallBatch { procedure, bytes: Vec::new(), calls: Vec::new() }
+    }
+
+    /// Adds a call whose parameters are [prepared](CallRouter::prepare).
+    ///
+    /// `number` must be unique. It also identifies the call when a follower resubmits the request, so it must
+    /// depend only on the request, and not on which other calls were valid.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the call cannot be routed. The batch is then unchanged.
+    pub fn push(
+        &mut self,
+        router: &CallRouter,
+        number: u32,
+        parameters: &[u8],
+    ) -> Result<(), AdmissionError> {
+        let target = router.target(self.procedure, parameters, None)?;
+        let start = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(parameters);
+
+        self.calls.push(Call {
+            handle: number.into(),
+            procedure: self.procedure,
+            target,
+            payload_kind: PayloadKind::Parameters,
+            parameters: start..self.bytes.len() as u32,
+            idempotency_key: None,
+        });
+        Ok(())
+    }
+
+    /// Submits the calls, waiting only if the queue is full. Large replies are charged to `memory`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is stopping. No call has run in that case.
+    pub async fn submit(
+        self,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+        memory: Reservation,
+    ) -> Result<PendingBatch, AdmissionError> {
+        if router.is_stopping() {
+            return Err(AdmissionError::Stopping);
+        }
+        if self.calls.is_empty() {
+            return Ok(PendingBatch(None));
+        }
+        if let Some(request) = forwarded::current() {
+            request.use_handles_as_steps();
+        }
+
+        let (sender, receiver) = oneshot::channel();
+        let replies = Replies { outcomes: Vec::with_capacity(self.calls.len()), memory };
+        let sink = Sink {
+            calls: self.calls.len(),
+            latency: latency.clone(),
+            waiting: Mutex::new(Some((replies, sender))),
+        };
+
+        let batch = Batch {
+            sink: Arc::new(sink),
+            received_us: clock::stopwatch_us(),
+            bytes: self.bytes.into(),
+            calls: self.calls,
+            shortage: router.shortage(),
+        };
+
+        router.submit(batch, RunOn::Executor).await?;
+        Ok(PendingBatch(Some(receiver)))
+    }
+}
+
+/// An in-flight batch, or `None` for an empty one.
+pub struct PendingBatch(Option<oneshot::Receiver<Replies>>);
+
+impl PendingBatch {
+    /// Waits for all calls, and returns their outcomes in no particular order. Returns `None` if the node
+    /// stops first, in which case any of the calls may have committed.
+    pub async fn outcomes(self) -> Option<Vec<NumberedOutcome>> {
+        let Some(receiver) = self.0 else { return Some(Vec::new()) };
+        Some(receiver.await.ok()?.outcomes)
+    }
+}
+
+struct Replies {
+    outcomes: Vec<NumberedOutcome>,
+    memory: Reservation,
+}
+
+/// A sink that collects the replies, and sends them to [`PendingBatch`] once they are complete.
+struct Sink {
+    calls: usize,
+    latency: Arc<Latency>,
+    waiting: Mutex<Option<(Replies, oneshot::Sender<Replies>)>>,
+}
+
+impl ReplySink for Sink {
+    fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
+        self.latency.record(arrivals, clock::stopwatch_us());
+
+        let mut waiting = self.waiting.lock();
+        let Some((Replies { outcomes, .. }, _)) = &mut *waiting else { return };
+
+        let mut unread = &frames[..];
+        while let Ok(Frame::Whole { body, rest }) = frame::split(unread) {
+            let handle = Response::read(body).expect("the engine writes valid responses").handle;
+            let frame = unread[..unread.len() - rest.len()].to_vec();
+            outcomes.push((handle as u32, Ok(Reply { frame, is_repeated: false })));
+            unread = rest;
+        }
+
+        for (handle, failure) in failed {
+            outcomes.push((handle as u32, Err(CallError::Failed(failure))));
+        }
+
+        if outcomes.len() == self.calls
+            && let Some((replies, sender)) = waiting.take()
+        {
+            // The caller may have been canceled.
+            let _ = sender.send(replies);
+        }
+    }
+
+    fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
+        let mut waiting = self.waiting.lock();
+        let Some((replies, _)) = &mut *waiting else { return Ok(()) };
+        Ok(replies.memory.try_grow(bytes)?)
+    }
+}
