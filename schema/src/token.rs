@@ -108,6 +108,10 @@ pub trait Tokenizer: Send + Sync {
 pub enum TokenizeError {
     #[error("must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )")]
     Invalid,
+    #[error("is written as a floating-point number, which can lose digits; send the digits as a string")]
+    FloatingPoint,
+    #[error("looks like a token that has lost its prefix; send the token unchanged")]
+    AlteredToken,
     #[error("{NO_KEY}")]
     NoKey,
     #[error(

@@ -110,17 +110,36 @@ impl TokenKey {
         })
     }
 
-    fn compute(&self, number: &str) -> Option<String> {
+    fn compute(&self, number: &str) -> Result<String, TokenizeError> {
         // The parts of a key from `join_key`, such as a bank and an account, can be any text.
         let is_composite = number.contains('|');
         let bytes_max = if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES };
         if number.len() > bytes_max {
-            return None;
+            return Err(TokenizeError::Invalid);
+        }
+
+        // Such a value would get the token of another number, and so escape its history and the blocklists.
+        if is_floating_point(number.trim()) {
+            return Err(TokenizeError::FloatingPoint);
         }
 
         let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        (is_number || is_composite).then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
+        if !is_number && !is_composite {
+            return Err(TokenizeError::Invalid);
+        }
+        if self.is_altered_token(&plain) {
+            return Err(TokenizeError::AlteredToken);
+        }
+
+        Ok(format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
+    }
+
+    /// Returns whether a normalized value consists of the digits of one of this database's tokens.
+    fn is_altered_token(&self, plain: &str) -> bool {
+        let digits = plain.strip_prefix("TOK").unwrap_or(plain);
+        digits.len() == TOKEN_BYTES - TOKEN_PREFIX.len()
+            && self.required_id().is_some_and(|id| digits.ends_with(&id.to_string().to_ascii_uppercase()))
     }
 
     fn digest(&self, text: &str) -> String {
@@ -137,7 +156,7 @@ impl Tokenizer for TokenKey {
     fn tokenize<'t>(&self, text: &'t str) -> Result<Cow<'t, str>, TokenizeError> {
         let (token, id) = match KeyId::of(text) {
             Some(id) => (Cow::from(text), id),
-            None => (self.compute(text).ok_or(TokenizeError::Invalid)?.into(), self.id),
+            None => (self.compute(text)?.into(), self.id),
         };
 
         match &self.accepts {
@@ -146,6 +165,18 @@ impl Tokenizer for TokenKey {
             Accepts::Consistent(_) | Accepts::All => Ok(token),
         }
     }
+}
+
+/// Returns whether a text is an integer as JSON encoders, pandas or spreadsheets print a floating-point
+/// value, such as `4111111111111111.0` or `4.11111E+15`. A phone number such as `+1.5550100` is not.
+fn is_floating_point(text: &str) -> bool {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let (mantissa, exponent) = text.split_once(['e', 'E']).map_or((text, None), |(a, b)| (a, Some(b)));
+    let Some((whole, fraction)) = mantissa.split_once('.') else { return false };
+
+    is_digits(whole)
+        && is_digits(fraction)
+        && exponent.map_or(["0", "00"].contains(&fraction), |power| is_digits(power.trim_start_matches('+')))
 }
 
 /// Replaces each `token(4111111111111111)` in a test case file with the token.
@@ -204,4 +235,27 @@ pub fn unmarked_columns(policies: &[Arc<Policy>], catalog: &Catalog) -> Vec<(Tab
         !column.is_token() && matches!(column.column_type, Type::Varchar { .. })
     });
     columns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_would_get_the_wrong_token_are_rejected() {
+        let key = TokenKey::new(&[7; KEY_BYTES_MIN], KeyId(0x12ab_34cd)).unwrap();
+        for number in ["4111111111111111.0", " 41.00", "4.111111111111111e15", "4.11111E+15"] {
+            assert_eq!(key.token(number), Err(TokenizeError::FloatingPoint), "{number}");
+        }
+
+        let token = key.token("4111111111111111").unwrap();
+        for altered in [token.replace("tok_", ""), token.replace('_', "-")] {
+            assert_eq!(key.token(&altered), Err(TokenizeError::AlteredToken), "{altered}");
+        }
+
+        assert_eq!(key.token("4111.1111.1111.1111"), Ok(token));
+        for number in ["+1.5550100", "555.0000", "1E5", "DE89370400440532013000", &"a1".repeat(16)] {
+            assert!(key.token(number).is_ok(), "{number}");
+        }
+    }
 }
