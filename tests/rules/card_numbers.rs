@@ -240,6 +240,11 @@ fn comparison_with_a_number_finds_the_row_or_fails() {
 
     for condition in [
         "card LIKE '4111%'",
+        "card LIKE '4%'",
+        "card ~ '^5[1-5]\\d+'",
+        "left(card, 1) = '4'",
+        "to_jsonb(accounts) @> '{\"card\": \"PAN\"}'",
+        "to_jsonb(card) = '\"PAN\"'",
         "right(card, 4) = '1111'",
         "trim(card) IN ('PAN', '2')",
         "card >= 'PAN'",

@@ -176,12 +176,20 @@ fn check_operand(datum: &Datum, key: Option<&dyn Tokenizer>) -> Result<()> {
             _ => Ok(()),
         },
         Datum::Text(text) if looks_like_number(text.as_str()) => Err(SqlError::value(AMBIGUOUS)),
+        // Only a string of the document can be a token.
+        Datum::Jsonb(json) if json.split('"').skip(1).step_by(2).any(looks_like_number) => {
+            Err(SqlError::value(AMBIGUOUS))
+        }
         _ => Ok(()),
     }
 }
 
-/// Returns whether a text has the digits of a phone number or of one group of a card number.
+/// Returns whether a text has the digits of a phone number or of one group of a card number, or is a pattern
+/// for digits such as `4%` or `^5[1-5]\d+`.
 fn looks_like_number(text: &str) -> bool {
+    let digits = text.bytes().filter(u8::is_ascii_digit).count();
     let has_group = text.as_bytes().windows(4).any(|run| run.iter().all(u8::is_ascii_digit));
-    !text.contains(TOKEN_PREFIX) && (has_group || text.bytes().filter(u8::is_ascii_digit).count() >= 7)
+    let has_letters = text.split("\\d").any(|part| part.contains(char::is_alphabetic));
+
+    !text.contains(TOKEN_PREFIX) && (has_group || digits >= 7 || digits > 0 && !has_letters)
 }
