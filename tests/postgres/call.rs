@@ -282,3 +282,30 @@ fn prepared_call_follows_its_values_procedure_and_session() {
     client.query("DROP PROCEDURE echo");
     assert_like(&execute(&mut client, &values), "2; E 42883: …; Z I");
 }
+
+#[test]
+fn prepared_call_survives_added_result_columns_and_fails_before_other_changes() {
+    let (_server, mut client) = start_p2p();
+    let define = |client: &mut PostgresClient, columns: &str| {
+        let body = format!(
+            "BEGIN UPDATE p2p_accounts SET balance = balance - 1 WHERE account_id = id;
+            RETURN QUERY SELECT {columns} FROM p2p_accounts WHERE account_id = id; END"
+        );
+        assert_like(&client.query(&procedure("debit(id bigint)", &body)), "C CREATE…");
+    };
+
+    define(&mut client, "account_id, balance");
+    client.send("P", "s\0CALL debit($1)\0\0\0");
+    assert_eq!(client.sync(), "1; Z I");
+
+    for (columns, expected) in [
+        ("account_id, balance, 'x' AS note", "D 1|99999; C CALL"),
+        ("'x' AS note, balance, account_id", "D 1|99998; C CALL"),
+        ("account_id, balance AS cents", "E 0A000: the result columns have changed…"),
+        ("account_id, balance::text", "E 0A000: the result columns have changed…"),
+        ("account_id, balance", "D 1|99997; C CALL"),
+    ] {
+        define(&mut client, columns);
+        assert_like(&execute(&mut client, &[Some("1")]), &format!("2; {expected}; Z I"));
+    }
+}

@@ -125,8 +125,12 @@ impl Session {
         }
 
         let sql = Sql { text: call.text.clone(), offset: statement.offset };
-        let arguments =
-            Arguments { values: values.to_vec(), types: statement.sql_types.clone(), ..Arguments::default() };
+        let arguments = Arguments {
+            values: values.to_vec(),
+            types: statement.sql_types.clone(),
+            described_columns: statement.columns.clone(),
+            ..Arguments::default()
+        };
         let results = self.call_read_only(&sql, arguments).await?;
 
         Ok(results.map(|results| self.described_result(statement, results)))
@@ -338,6 +342,7 @@ impl Session {
             let arguments = Arguments {
                 values: batch.entries.first(),
                 types: first.sql_types.clone(),
+                described_columns: first.columns.clone(),
                 ..Arguments::default()
             };
             return self.run_sql(&Sql { text: texts.join("\n;"), offset: first.offset }, arguments).await;

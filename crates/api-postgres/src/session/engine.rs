@@ -18,7 +18,7 @@ use tollgate_node::{
 };
 use tollgate_schema::ddl::Position;
 use tollgate_services::sql::{self, Description, Reason, Request, StatementError, StatementResult};
-use tollgate_sql::{Conventions, Datum, SqlType};
+use tollgate_sql::{Column, Conventions, Datum, SqlType};
 use tollgate_sys::clock;
 
 /// A statement's parameter values and the types that the client expects them to have.
@@ -30,6 +30,8 @@ pub(super) struct Arguments {
     pub(super) batch: Option<Arc<sql::Batch>>,
     /// Whether to reject a procedure that writes.
     pub(super) is_read_only: bool,
+    /// The result columns of a prepared CALL, as they were described to the client.
+    pub(super) described_columns: Option<Vec<Column>>,
 }
 
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -152,7 +154,8 @@ impl Session {
         RequestContext::new(&self.context.sql.resources, &self.caller, timeout, cancellation)
     }
 
-    fn request(&self, sql: &Sql, Arguments { values, types, batch, is_read_only }: Arguments) -> Request {
+    fn request(&self, sql: &Sql, arguments: Arguments) -> Request {
+        let Arguments { values, types, batch, is_read_only, described_columns } = arguments;
         let viewer = Viewer {
             caller: self.caller.clone(),
             database: self.database.clone(),
@@ -166,6 +169,7 @@ impl Session {
             types,
             batch,
             is_read_only,
+            described_columns,
             conventions: Conventions::PostgreSql,
             time_zone: self.settings.time_zone(),
             extension: Some(catalog),

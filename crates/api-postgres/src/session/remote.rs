@@ -60,6 +60,7 @@ struct Statement {
     settings: Vec<(String, String)>,
     is_in_transaction: bool,
     is_read_only: bool,
+    described_columns: Option<Vec<Column>>,
     batch: Option<BatchHeader>,
 }
 
@@ -151,6 +152,7 @@ impl Session {
             settings: self.settings.overrides(),
             is_in_transaction: self.transaction.is_open(),
             is_read_only: arguments.is_read_only,
+            described_columns: arguments.described_columns.clone(),
             batch: arguments.batch.as_deref().map(BatchHeader::new),
         };
 
@@ -332,6 +334,7 @@ impl Session {
                 is_in_transaction,
                 batch,
                 is_read_only,
+                described_columns,
             } = statement;
 
             let values = receive_values(&mut session.link, &mut values_memory).await?;
@@ -352,7 +355,8 @@ impl Session {
                 let work = async {
                     session.check_caller().and(restored)?;
                     let batch = batch.transpose()?;
-                    session.run_locally(mode, &sql, Arguments { values, types, batch, is_read_only }).await
+                    let arguments = Arguments { values, types, batch, is_read_only, described_columns };
+                    session.run_locally(mode, &sql, arguments).await
                 };
 
                 outcome = Some(

@@ -49,22 +49,60 @@ pub(super) async fn describe(
     request: Request,
 ) -> Result<Description, Reason> {
     with_plan(service, context, Arc::new(request), false, |_, procedure, plan, _| {
-        let columns = match &procedure.signature {
-            Some(signature) if signature.output.is_empty() => {
-                signature.result_sets.last().cloned().unwrap_or_default()
-            }
-            Some(signature) => signature.output.clone(),
-            None => procedure
-                .result_columns
-                .iter()
-                .map(|(name, declared)| column(procedure, name, *declared))
-                .collect(),
-        };
-
+        let columns = result_columns(procedure);
         let columns = if columns.is_empty() { None } else { Some(columns) };
         Ok(Description { parameters: plan.placeholders, columns, ..Description::default() })
     })
     .await
+}
+
+/// Returns the columns of the procedure's last result set, or none if they are unknown.
+fn result_columns(procedure: &Procedure) -> Vec<Column> {
+    match &procedure.signature {
+        Some(signature) if signature.output.is_empty() => {
+            signature.result_sets.last().cloned().unwrap_or_default()
+        }
+        Some(signature) => signature.output.clone(),
+        None => {
+            let columns = procedure.result_columns.iter();
+            columns.map(|(name, declared)| column(procedure, name, *declared)).collect()
+        }
+    }
+}
+
+/// Returns the position of each described column among `columns`, or `None` if one is missing or ambiguous.
+fn positions_of(described: &[Column], columns: &[Column]) -> Option<Vec<usize>> {
+    let is_same =
+        |(left, right): (&Column, &Column)| left.name == right.name && left.sql_type == right.sql_type;
+    if described.len() <= columns.len() && described.iter().zip(columns).all(is_same) {
+        return Some((0..described.len()).collect());
+    }
+
+    let position = |wanted: &Column| {
+        let mut matches = (0..columns.len()).filter(|position| is_same((wanted, &columns[*position])));
+        matches.next().filter(|_| matches.next().is_none())
+    };
+    described.iter().map(position).collect()
+}
+
+/// Omits the columns that were added since the client prepared the call, so that adding a field to a policy's
+/// response does not interrupt its callers.
+fn keep_described_columns(results: &mut [StatementResult], described: &[Column], width: usize) {
+    for result in results {
+        let StatementResult::Rows { rows: set, .. } = result else { continue };
+        let Some(positions) = positions_of(described, &set.columns).filter(|_| set.columns.len() == width)
+        else {
+            continue;
+        };
+        if positions.iter().copied().eq(0..width) {
+            continue;
+        }
+
+        set.columns = described.to_vec();
+        for row in &mut set.rows {
+            *row = positions.iter().map(|position| row[*position].clone()).collect();
+        }
+    }
 }
 
 /// Calls the procedure, and returns its result sets.
@@ -87,6 +125,14 @@ pub(super) async fn run(
     };
     context.check()?;
 
+    // This must fail before the call commits, because the client could not receive its result.
+    let described = request.described_columns.as_deref().unwrap_or_default();
+    let columns = result_columns(&procedure);
+    if positions_of(described, &columns).is_none() {
+        let message = "the result columns have changed since the statement was prepared; prepare it again";
+        return Err(SqlError::coded("0A000", message).into());
+    }
+
     let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
     let reply = call.run_for(context, &service.router, &service.latency).await?;
     if let Err(CallError::Refused(error)) = reply {
@@ -104,10 +150,15 @@ pub(super) async fn run(
     let results =
         offload::if_large(frame.len(), async { results(service, &procedure, &frame, &request.notices) });
 
-    results.await.map_err(|error| {
+    let mut results = results.await.map_err(|error| {
         let text = format!("the call has committed, but its result cannot be returned: {error}");
-        CallError::Failed(Failure::new(FailureKind::OutcomeUnknown, text)).into()
-    })
+        CallError::Failed(Failure::new(FailureKind::OutcomeUnknown, text))
+    })?;
+
+    if !described.is_empty() {
+        keep_described_columns(&mut results, described, columns.len());
+    }
+    Ok(results)
 }
 
 /// Returns the procedure and its encoded parameters, if the statement has a valid cached plan. Returns `None`

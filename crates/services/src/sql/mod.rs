@@ -101,6 +101,8 @@ pub struct Request {
     pub is_read_only: bool,
     /// The maximum number of result rows. A query that returns more fails.
     pub rows_max: usize,
+    /// The result columns that a client expects from a CALL that it has prepared.
+    pub described_columns: Option<Vec<Column>>,
     /// Receives the notices of a CALL, even if it fails.
     pub notices: Notices,
 }
@@ -120,6 +122,7 @@ impl Request {
             copy: None,
             is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
+            described_columns: None,
             notices: Notices::default(),
         }
     }
