@@ -169,7 +169,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE t (\n  a INTEGRE\n);" }),
             expect![[r#"
-            expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN or UUID), found `INTEGRE`
+            expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN, UUID or TOKEN), found `INTEGRE`
              --> DDL:1:24
               |
             1 |   a INTEGRE

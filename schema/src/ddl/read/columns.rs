@@ -168,7 +168,7 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>> {
 
 pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type> {
     const TYPES: &str = "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, \
-         VARBINARY, TIMESTAMP, BOOLEAN or UUID)";
+         VARBINARY, TIMESTAMP, BOOLEAN, UUID or TOKEN)";
 
     if tokens.is_next("GEOGRAPHY") || tokens.is_next("GEOGRAPHY_POINT") {
         return geography(tokens);

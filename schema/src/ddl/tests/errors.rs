@@ -25,7 +25,7 @@ fn syntax_errors() {
         "CREATE TABLE t (a NUMBER)",
         expect![
             "line 1, column 19: expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, \
-             VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN or UUID), found `NUMBER`"
+             VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN, UUID or TOKEN), found `NUMBER`"
         ],
     );
     check_error(
