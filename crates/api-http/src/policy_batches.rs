@@ -97,6 +97,8 @@ pub(crate) async fn decide(
 
 /// Returns the lines that are not blank, with their numbers.
 fn events(body: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    // Windows tools start a file with a byte order mark.
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     (1..).zip(body.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 

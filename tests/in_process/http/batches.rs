@@ -51,7 +51,7 @@ fn invalid_lines_fail_alone_and_retries_change_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let lines = [
-        payment("u1", "a", 5),
+        format!("\u{feff}{}", payment("u1", "a", 5)),
         "{".to_string(),
         " ".to_string(),
         payment("u1", "b", 0),
