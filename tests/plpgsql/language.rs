@@ -233,7 +233,7 @@ fn call_locks_the_partitions_of_all_its_keys_from_the_start() {
         |keys: &str| format!("(a int, b bigint, f float) PARTITION ON TABLE accounts COLUMN id {keys}");
     let body = "BEGIN IF f > 0 THEN UPDATE accounts SET cents = 0 WHERE id = b; END IF; END";
 
-    for (keys, partitions_max) in [("PARAMETER a", 1), ("PARAMETER a, b", 2), ("PARAMETER 1, 0", 2)] {
+    for (keys, partitions_max) in [("PARAMETER a", 1), ("PARAMETER a, b", 2), ("PARAMETER 0, 1", 2)] {
         let mut database = database(&header(keys), body);
         let held = (2..=20).map(|other| {
             database.call("p", (1, other, 0)).unwrap();
