@@ -489,11 +489,14 @@ struct RateLimiter<'a> {
     stop: &'a StopSignal,
     started: Instant,
     spent: u64,
+    /// The time at which any wait ends, even if that exceeds the rate.
+    deadline: Option<Instant>,
 }
 
 impl<'a> RateLimiter<'a> {
     fn new(config: &SnapshotConfig, stop: &'a StopSignal) -> RateLimiter<'a> {
-        RateLimiter { bytes_per_second: config.bytes_per_second, stop, started: clock::now(), spent: 0 }
+        let bytes_per_second = config.bytes_per_second;
+        RateLimiter { bytes_per_second, stop, started: clock::now(), spent: 0, deadline: None }
     }
 
     /// Waits until the rate limit allows `bytes` more bytes. Fails if the node is shutting down.
@@ -501,7 +504,8 @@ impl<'a> RateLimiter<'a> {
         self.spent += bytes;
         // A rate of 0 means unlimited. The wait still checks for shutdown.
         let due_us = (self.spent * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
-        if self.stop.wait_until(self.started + Duration::from_micros(due_us)) {
+        let due = self.started + Duration::from_micros(due_us);
+        if self.stop.wait_until(self.deadline.map_or(due, |deadline| deadline.min(due))) {
             return Err(io::Error::other("the node is shutting down"));
         }
 

@@ -48,7 +48,10 @@ impl Snapshots {
     ) -> Result<Option<NewSpare>> {
         let preallocator = &self.source.spares;
         let has_written_much = before_bytes > preallocator.segment_bytes() / 2;
+
+        // At a low rate, the wait for a single step would keep a flush or a snapshot from starting.
         let mut limiter = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+        limiter.deadline = Some(until);
 
         // Growth from before this spare was started does not count toward its fill rate.
         let counted_from = if spare.is_some() { before_bytes } else { self.appended_bytes() };
