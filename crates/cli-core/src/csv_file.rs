@@ -83,26 +83,21 @@ pub fn send_in_batches(
         sent += lines.len();
         Ok(())
     });
-    let has_footer = outcome.with_context(|| match sent {
+    outcome.with_context(|| match sent {
         0 => path.display().to_string(),
         _ => format!(
             "at least {sent} lines of {} were uploaded; it is safe to upload the file again",
             path.display()
         ),
-    })?;
-    if has_footer {
-        bar.suspend(|| eprintln!("warning: skipped the last line, which has fewer columns than the header"));
-    }
-
-    Ok(())
+    })
 }
 
-/// Sends the lines in batches. Returns whether a short last line, such as a totals row, was skipped.
+/// Sends the lines in batches.
 fn read(
     mut file: impl BufRead,
     columns: &Columns,
     mut send: impl FnMut(&[Line]) -> Result<()>,
-) -> Result<bool> {
+) -> Result<()> {
     let has_headings = matches!(columns, Columns::Headings(_));
     csv_reader::skip_byte_order_mark(&mut file)?;
     let separator = columns.separator(file.fill_buf()?);
@@ -112,7 +107,6 @@ fn read(
     let indexes = columns.indexes(&first.fields)?;
     let width = first.fields.len();
     let mut batch = Vec::new();
-    let mut has_footer = false;
 
     let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
     let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
@@ -122,10 +116,11 @@ fn read(
         if record.as_slice().trim_ascii().is_empty() {
             continue;
         }
-        if has_headings && record.len() < width && records.peek().is_none() {
-            has_footer = true;
-            break;
-        }
+        ensure!(
+            !has_headings || record.len() >= width || records.peek().is_some(),
+            "line {number}: the last line has fewer columns than the header; remove it if it is a total, or \
+             check whether the file is truncated"
+        );
 
         let line = cells(&record, &indexes, width).with_context(line_context)?;
         if matches!(columns, Columns::IdAndLabel) {
@@ -142,7 +137,7 @@ fn read(
         send(&batch)?;
     }
 
-    Ok(has_footer)
+    Ok(())
 }
 
 /// Rejects labels that look like amounts. A single digit is allowed, because public datasets use 0 and 1 as
@@ -212,7 +207,7 @@ fn first_separator(beginning: &[u8]) -> u8 {
 mod tests {
     use super::*;
 
-    /// Returns the lines that would be sent, with `…` for a skipped footer, or the error message.
+    /// Returns the lines that would be sent, or the error message.
     fn sent(file: &[u8], columns: &Columns) -> String {
         let mut all = Vec::new();
         let outcome = read(file, columns, |lines| {
@@ -221,8 +216,7 @@ mod tests {
         });
 
         match outcome {
-            Ok(true) => all.join(" ") + "…",
-            Ok(false) => all.join(" "),
+            Ok(()) => all.join(" "),
             Err(error) => format!("{error:#}"),
         }
     }
@@ -230,10 +224,7 @@ mod tests {
     #[test]
     fn bank_files_are_parsed_correctly_or_rejected() {
         let named = &Columns::Headings(vec!["Ref".to_string(), "Kind".to_string()]);
-        assert_eq!(
-            sent(b"Kind;Name;Ref\r\nfraud;M\xFCller;j1\r\n;\"a;b\";j2\r\nTotal;2\r\n", named),
-            "j1=fraud j2=…"
-        );
+        assert_eq!(sent(b"Kind;Name;Ref\r\nfraud;M\xFCller;j1\r\n;\"a;b\";j2\r\n", named), "j1=fraud j2=");
         assert_eq!(sent(b"j1, fraud\nj2,", &Columns::IdAndLabel), "j1=fraud j2=");
         assert_eq!(sent("\nk1;x\n;\n \n\u{feff}k2;y\n".as_bytes(), &Columns::First), "k1 k2");
         assert_eq!(sent(b"Sum, EUR;Ref;Kind\n1,5;j1;fraud", named), "j1=fraud");
@@ -249,6 +240,7 @@ mod tests {
             (b"Ref,Kind\n\"j1,x\nj2,x\n", named, "line 2: quoted field"),
             (b"Ref,Kind,\"Name\nj1,x,y\n", named, "line 1: quoted field"),
             (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: quoted field"),
+            (b"Ref,Kind\nj1,x\nj2", named, "line 3: the last line has fewer columns"),
             (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: found 1 columns"),
             (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
             (b"j\0k\0", &Columns::First, "line 1: column 1 is not UTF-8"),
