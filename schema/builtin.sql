@@ -490,7 +490,8 @@ CREATE TABLE TOLLGATE_REBASES (
   PRIMARY KEY (DECISIONS)
 );
 
--- The names, ruleset and column hashes that this partition's decisions of one policy version have in common.
+-- The names, ruleset and column hashes that this partition's decisions of one policy version have in common,
+-- and the results to which the event rows of unflagged decisions refer.
 CREATE TABLE TOLLGATE_LAYOUTS (
   ID             BIGINT              NOT NULL,  -- a hash of the content
   CONTENT        VARBINARY(1048576)  NOT NULL,
@@ -503,5 +504,20 @@ CREATE TABLE TOLLGATE_DATA_KEY (
   ID             INTEGER             NOT NULL,
   FINGERPRINT    VARCHAR(16 BYTES)   NOT NULL,  -- identifies the token key
   CIPHERTEXT     VARBINARY(256)      NOT NULL,
+  PRIMARY KEY (ID)
+);
+
+-- Counts of the decisions that are not stored, until the indexer adds them to TOLLGATE_TOTALS.
+CREATE TABLE TOLLGATE_TALLIES (
+  ID             BIGINT              NOT NULL,  -- a hash of the dimensions, which start at AT
+  DECISIONS      BIGINT              NOT NULL,
+  AMOUNT         DECIMAL             NOT NULL,
+  AT             TIMESTAMP           NOT NULL,  -- the start of the minute
+  OUTCOME        TINYINT             NOT NULL,
+  IS_SHADOWED    TINYINT             NOT NULL,
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name
+  ACTION         VARCHAR(1048576 BYTES) NOT NULL,
+  CURRENCY       VARCHAR(1048576 BYTES) NOT NULL,
+  MISSING        VARCHAR(1048576 BYTES) NOT NULL,  -- the fields that were NULL, one per line
   PRIMARY KEY (ID)
 );

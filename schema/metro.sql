@@ -69,8 +69,11 @@ CREATE TABLE card_events (
   activity_code  TINYINT           NOT NULL, -- 1 entry, 2 purchase, -1 exit
   amount         INTEGER           NOT NULL, -- cents
   accept         TINYINT           NOT NULL, -- 1 accepted, 0 rejected, -1 fraud
-  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN -- n: ride n is open, -n: ride n has ended.
-                                                             -- For a rejected entry, the check that failed.
+  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN, -- n: ride n is open, -n: ride n has ended.
+                                                              -- For a rejected entry, the check that failed.
+  is_fraud       BOOLEAN           HIDDEN,                    -- the label, from a review or a report
+  tollgate_arrival TIMESTAMP       DEFAULT NOW HIDDEN,        -- these two replace the stored decision of a tap
+  tollgate_result  INTEGER         HIDDEN                     -- that no rule has flagged
 );
 PARTITION TABLE card_events ON COLUMN card_id;
 CREATE INDEX card_events_by_card ON card_events (card_id, date_time, activity_code);

@@ -57,6 +57,7 @@ macro_rules! schema {
 pub mod prelude {
     pub use crate::{
         Abort, MultiTx, Procedure, Results, Tx,
+        callee::{DUPLICATE_EVENT, Fields, PolicyDecision},
         parameter::Timestamp,
         results::{Rows, TableHeader},
         schema,

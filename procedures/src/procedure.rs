@@ -83,6 +83,8 @@ pub struct Procedure {
     pub personal_reads: Option<PersonalReads>,
     /// The rule names. Rule `n` corresponds to bit `n` of [`Decision::hits`](crate::transaction::Decision).
     pub rules: Vec<String>,
+    /// See [`Procedure::calling`].
+    pub policies: Vec<String>,
     /// See [`Procedure::with_footprint`].
     pub footprint: Option<FootprintCode>,
     pub code: Code,
@@ -109,6 +111,7 @@ impl Procedure {
             reads_strings: false,
             personal_reads: None,
             rules: Vec::new(),
+            policies: Vec::new(),
             footprint: None,
             code,
         }
@@ -174,6 +177,13 @@ impl Procedure {
     /// Panics if a parameter does not exist.
     pub fn tokenizing<const N: usize>(mut self, names: [&str; N]) -> Procedure {
         self.token_parameters = names.map(|name| self.position_of(name)).to_vec();
+        self
+    }
+
+    /// Declares the policies that the procedure calls with [`Tx::decide`], each as `pack.policy`. The server
+    /// then rejects a deployment that would break those calls.
+    pub fn calling<const N: usize>(mut self, policies: [&str; N]) -> Procedure {
+        self.policies = policies.map(str::to_string).to_vec();
         self
     }
 
@@ -394,6 +404,7 @@ macro_rules! handlers {
             let $arg: $arg = arguments.take()?;)*
             arguments.reader.finish().map_err(ParameterError::from)?;
             $self(tx, $($arg),*)?.to_results(results);
+            tx.calls.count();
             Ok(())
         })
     };

@@ -2,6 +2,7 @@
 
 use crate::{
     abort::Abort,
+    callee::{CalledPolicy, PolicyCalls},
     interrupt::{Checkpoint, Interrupt, NEVER},
     partitions::{PartitionSet, restart_with},
 };
@@ -50,39 +51,24 @@ impl Outcome {
     /// All outcomes, in discriminant order.
     pub const ALL: [Outcome; 5] =
         [Outcome::None, Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block];
-}
 
-/// Deployed rules that a compiled procedure evaluates through [`Tx::policy`].
-pub trait RuleEvaluator: Sync {
-    /// Returns the first rule that matches an event, without writing anything. `event` holds the event's
-    /// values in column order.
-    ///
-    /// # Errors
-    /// Fails if evaluation exceeds its budget.
-    fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort>;
-}
-
-/// A rule that matched an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RuleHit {
-    /// The rule's index in its policy.
-    pub rule: usize,
-    /// The outcome of the rule's action, or [`Outcome::None`] if it has no action.
-    pub outcome: Outcome,
+    /// Returns whether the event was rejected or blocked.
+    pub fn is_declined(self) -> bool {
+        matches!(self, Outcome::Reject | Outcome::Block)
+    }
 }
 
 /// A transaction in one partition.
 pub struct Tx<'a> {
     store: &'a mut Store,
-    tables: &'a [TableId],
+    pub(crate) tables: &'a [TableId],
     now_us: i64,
     seed: u64,
     pub decision: Decision,
     interrupt: &'a Interrupt,
     /// The number that identifies this transaction to `interrupt`.
     number: u64,
-    /// The rules that the procedure evaluates.
-    policy: Option<&'a dyn RuleEvaluator>,
+    pub(crate) calls: PolicyCalls<'a>,
 }
 
 impl<'a> Tx<'a> {
@@ -94,7 +80,7 @@ impl<'a> Tx<'a> {
         let decision = Decision::default();
         let interrupt = &NEVER;
         let number = u64::MAX;
-        Tx { store, tables, now_us, seed, decision, interrupt, number, policy: None }
+        Tx { store, tables, now_us, seed, decision, interrupt, number, calls: PolicyCalls::default() }
     }
 
     /// Mixes the partition number into the random seed.
@@ -110,14 +96,15 @@ impl<'a> Tx<'a> {
         Tx { interrupt, number, ..self }
     }
 
-    /// Attaches the rules that [`Tx::policy`] returns.
-    pub fn with_policy(self, policy: Option<&'a dyn RuleEvaluator>) -> Tx<'a> {
-        Tx { policy, ..self }
+    /// Attaches the policies that the procedure can call.
+    pub fn with_policies(mut self, policies: &'a [CalledPolicy]) -> Tx<'a> {
+        self.calls.policies = policies;
+        self
     }
 
-    /// Returns the rules deployed for this procedure, if any.
-    pub fn policy(&self) -> Option<&'a dyn RuleEvaluator> {
-        self.policy
+    /// Returns the partition's store as a slice, like [`MultiTx::held_stores`].
+    pub fn held_stores(&mut self) -> &mut [&'a mut Store; 1] {
+        std::array::from_mut(&mut self.store)
     }
 
     /// Returns the transaction's timestamp in microseconds since the Unix epoch. Procedures must not use any
@@ -187,12 +174,13 @@ pub struct MultiTx<'a> {
     stores: Vec<&'a mut Store>,
     held: PartitionSet,
     ring: &'a Ring,
-    tables: &'a [TableId],
+    pub(crate) tables: &'a [TableId],
     now_us: i64,
     seed: u64,
     pub decision: Decision,
     interrupt: &'a Interrupt,
     number: u64,
+    pub(crate) calls: PolicyCalls<'a>,
 }
 
 impl<'a> MultiTx<'a> {
@@ -207,7 +195,15 @@ impl<'a> MultiTx<'a> {
         assert!(!stores.is_empty(), "a node has at least one partition");
         let held = PartitionSet::all(stores.len() as u16);
         let decision = Decision::default();
-        MultiTx { stores, held, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
+        let interrupt = &NEVER;
+        let calls = PolicyCalls::default();
+        MultiTx { stores, held, ring, tables, now_us, seed, decision, interrupt, number: u64::MAX, calls }
+    }
+
+    /// Attaches the policies that the procedure can call.
+    pub fn with_policies(mut self, policies: &'a [CalledPolicy]) -> MultiTx<'a> {
+        self.calls.policies = policies;
+        self
     }
 
     /// Declares that the stores are those of the `held` partitions, in ascending order.
@@ -325,5 +321,39 @@ impl<'a> MultiTx<'a> {
         }
 
         Ok(last.expect("a node has at least one partition"))
+    }
+}
+
+/// A transaction of either kind, for code that runs in both.
+pub enum AnyTx<'t, 'a> {
+    Single(&'t mut Tx<'a>),
+    Multi(&'t mut MultiTx<'a>),
+}
+
+impl<'a> AnyTx<'_, 'a> {
+    #[inline]
+    pub fn now_us(&self) -> i64 {
+        match self {
+            AnyTx::Single(tx) => tx.now_us(),
+            AnyTx::Multi(tx) => tx.now_us(),
+        }
+    }
+
+    /// Returns the stores of the held partitions, in ascending order.
+    #[inline]
+    pub fn held_stores(&mut self) -> &mut [&'a mut Store] {
+        match self {
+            AnyTx::Single(tx) => tx.held_stores(),
+            AnyTx::Multi(tx) => tx.held_stores(),
+        }
+    }
+
+    /// Records the transaction's decision.
+    #[inline]
+    pub fn decided(&mut self, decision: Decision) {
+        match self {
+            AnyTx::Single(tx) => tx.decision = decision,
+            AnyTx::Multi(tx) => tx.decision = decision,
+        }
     }
 }

@@ -108,6 +108,12 @@ impl ColumnWriter<'_> {
                 self.fixed.extend_from_slice(&number.to_le_bytes());
                 Ok(())
             }
+            (Value::TinyInt(_) | Value::SmallInt(_) | Value::Integer(_), column_type)
+                if is_of_type(value, *column_type) && self.column.refinement.is_none() =>
+            {
+                write(value, *column_type, self.fixed, self.tail);
+                Ok(())
+            }
             _ => encode(self.table, self.column, value, self.fixed, self.tail),
         }
     }

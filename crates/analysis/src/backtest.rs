@@ -20,7 +20,7 @@ use crate::{
     results::{BacktestResult, PolicyBacktest},
     scope,
     scores::{Observed, RankingOptions, Scores},
-    spill::Scratch,
+    spill::{Scratch, Sorted, Sorter, ordered},
     undecided::undecided_rows,
 };
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -41,14 +41,15 @@ use tollgate_rules::{
         guards::{self, ByRule},
         ledgers::{self, EntryState},
         lists,
-        stored_decision::{DecisionHeader, IdentifiedDecision, StoredDecision},
+        stored_decision::{IdentifiedDecision, StoredDecision},
         system_tables::id_of,
+        unflagged::EventRows,
     },
 };
 use tollgate_schema::{
     catalog::{TableDef, TableId},
-    decision_tables::DecisionRow,
-    record::{column_value, default_value},
+    record::{column_value, default_value, encode_row},
+    row::{RowBuf, RowRef},
     timestamp::MICROS_PER_DAY,
 };
 use tollgate_storage::{Extent, RowPrefetch, dynamic, prefetch_bytes, typed::Access};
@@ -158,7 +159,7 @@ impl Backtest<'_> {
         let mut gaps = Gaps { is_pruned: !snapshot.ranges.is_empty(), ..Gaps::default() };
 
         if !is_ordered && self.can_replay_per_partition(snapshot, &policies, &shared) {
-            progress.begin("judging", Some(snapshot.decisions() as u64));
+            progress.begin("judging", Some(snapshot.decisions(&policies) as u64));
             for partition in snapshot.partitions() {
                 let replay = self.prepare(
                     &partition,
@@ -168,7 +169,7 @@ impl Backtest<'_> {
                     &mut NestedProgress(progress),
                 )?;
 
-                progress.advance((partition.decisions() - replay.chronology.count) as u64)?;
+                progress.advance((partition.decisions(&policies) - replay.chronology.count) as u64)?;
                 replay.run(&mut tallies, progress, consumer)?;
             }
         } else {
@@ -205,8 +206,9 @@ impl Backtest<'_> {
 
         let mut rulesets = FxHashSet::default();
         if self.candidate.is_none() {
-            in_period.visit_decisions(progress, |row| {
-                rulesets.insert(DecisionHeader::from_row(DecisionRow(row), snapshot.snapshots)?.ruleset);
+            progress.begin("reading decisions", Some(in_period.decisions(policies) as u64));
+            in_period.visit_decisions(policies, progress, |_, decision| {
+                rulesets.insert(decision.ruleset);
                 Ok(())
             })?;
         }
@@ -262,7 +264,7 @@ impl Backtest<'_> {
 
         let repeated_rows = shared_rows * (snapshot.snapshots.len() - 1);
         policies.iter().all(|policy| policy.trigger.is_local)
-            && repeated_rows <= NEGLIGIBLE_ROWS.max(snapshot.decisions() / 4)
+            && repeated_rows <= NEGLIGIBLE_ROWS.max(snapshot.decisions(policies) / 4)
     }
 
     /// Loads the data for replaying the partitions in `snapshot`, and stores the event labels in `tallies`.
@@ -292,8 +294,15 @@ impl Backtest<'_> {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
         }
 
-        sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
+        let arrivals = sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
+
+        if chronology.first_unflagged_us.is_some() {
+            let entities = readers.iter().flat_map(|policy| &policy.sources.entities);
+            let tables =
+                entities.filter(|entity| !entity.row_columns.is_empty()).filter_map(|entity| entity.row);
+            gaps.current_rows.extend(tables.map(|table| catalog.table(table).name.clone()));
+        }
 
         gaps.stored += chronology.count;
         gaps.imported += chronology.imported;
@@ -303,7 +312,7 @@ impl Backtest<'_> {
         }
 
         let labels = LabelSchedule::new(snapshot, &chronology, reads_labels, progress)?;
-        Ok(Replay { chronology, historical, sandbox, labels, reads_labels })
+        Ok(Replay { chronology, arrivals, historical, sandbox, labels, reads_labels })
     }
 
     /// Returns the lists with their initial entries. A deployment does not add new initial entries to an
@@ -407,6 +416,8 @@ impl Backtest<'_> {
 /// The history of one or more partitions, prepared for replay.
 struct Replay {
     chronology: Chronology,
+    /// The rows without a decision that are inserted during the replay, by arrival time and table.
+    arrivals: Sorted<3>,
     /// The historical policies, used if there is no candidate.
     historical: FxHashMap<Ruleset, Vec<Policy>>,
     sandbox: Sandbox,
@@ -425,6 +436,7 @@ impl Replay {
         let chronology @ Chronology { end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let mut changes = chronology.changes().peekable();
+        let mut arrivals = self.arrivals.iter().peekable();
         let mut labels = LabelReplay::new(&self.labels, &policies);
         let mut decisions =
             chronology.decisions().take_while(|decision| Some(decision.position) <= *end).peekable();
@@ -441,6 +453,13 @@ impl Replay {
                 {
                     progress.advance(0)?;
                     self.sandbox.apply(Change::read(&change), at_us, &policies)?;
+                }
+
+                while let Some(([_, table, _], row)) =
+                    arrivals.next_if(|(key, _)| key[0] < ordered(decision.decided_us()))
+                {
+                    progress.advance(0)?;
+                    self.sandbox.insert_encoded(table as TableId, &row)?;
                 }
 
                 if self.reads_labels && decision.is_in_period() {
@@ -483,7 +502,8 @@ impl Sandbox {
     }
 
     /// Copies the rows that rules read but that no replayed decision writes. They can be loaded up front
-    /// because windows filter by timestamp. `policies` must start with the policies of `chronology`.
+    /// because windows filter by timestamp. Those with a known arrival time are returned instead, so that no
+    /// earlier decision sees them. `policies` must start with the policies of `chronology`.
     fn load(
         &mut self,
         snapshot: &HistorySnapshot<'_>,
@@ -491,8 +511,9 @@ impl Sandbox {
         chronology: &Chronology,
         gaps: &mut Gaps,
         progress: &mut dyn Progress,
-    ) -> Result<(), Abort> {
+    ) -> Result<Sorted<3>, Abort> {
         progress.begin("reading other rows", None);
+        let mut arrivals = Sorter::new(&snapshot.scratch);
         let read = tables_read(policies);
         let written = BTreeSet::from_iter(policies.iter().map(|policy| policy.event.table));
         for &id in read.union(&written) {
@@ -519,6 +540,7 @@ impl Sandbox {
 
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
+            let event_rows = writer.and_then(|policy| EventRows::new(policy, snapshot.catalog()));
             let mut wanted = undecided.as_ref().map(|rows| rows.iter().peekable());
 
             for (index, row) in (0..).zip(rows) {
@@ -531,11 +553,42 @@ impl Sandbox {
                 let values = columns.iter().map(|(index, column)| {
                     index.map_or_else(|| default_value(column, 0), |index| column_value(source, row, index))
                 });
-                dynamic::insert(&mut self.store, id, &values.collect::<Vec<_>>(), 0)?;
-                self.commit();
+                let values = Vec::from_iter(values);
+
+                // The rows that predate the arrival column have the time at which it was added.
+                let arrival_us = event_rows.as_ref().map(|rows| rows.arrival_us(row));
+                match arrival_us.zip(chronology.first_unflagged_us) {
+                    Some((arrival_us, first_us)) if arrival_us > first_us => {
+                        let RowBuf { mut fixed, mut tail } = RowBuf::default();
+                        encode_row(
+                            self.store.catalog().table(id),
+                            &values,
+                            arrival_us,
+                            &mut fixed,
+                            &mut tail,
+                        )
+                        .map_err(|error| Abort::Row(error.to_string()))?;
+                        arrivals
+                            .insert([ordered(arrival_us), id.into(), arrivals.inserts()], &[&fixed, &tail]);
+
+                        // Procedures write such rows routinely, as the metro does for exits.
+                        gaps.undecided_rows -= 1;
+                    }
+                    _ => {
+                        dynamic::insert(&mut self.store, id, &values, 0)?;
+                        self.commit();
+                    }
+                }
             }
         }
 
+        Ok(arrivals.finish())
+    }
+
+    fn insert_encoded(&mut self, table: TableId, bytes: &[u8]) -> Result<(), Abort> {
+        let (fixed, tail) = bytes.split_at(self.store.catalog().table(table).layout.fixed_width);
+        self.store.insert(table, RowRef { fixed, tail })?;
+        self.commit();
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use std::{borrow::Cow, hash::BuildHasher, sync::Arc};
 use tollgate_casework::{explanation::numeric, responses::Numeric};
 use tollgate_procedures::{abort::Abort, transaction::Outcome};
 use tollgate_rules::{
-    CompiledCatalog, hex,
+    CompiledCatalog,
     model::{Evaluation, iso, outcome_name, text_of},
     runtime::stored_decision::StoredDecision,
 };
@@ -80,7 +80,7 @@ impl ChangedDecision {
         let text = |position: usize| text_of(&decision.event[position]).map(String::from);
 
         is_changed.then(|| ChangedDecision {
-            id: hex(id),
+            id: decision.public_id(id),
             event_id: policy.event.id.and_then(text),
             at: iso(decision.at_us),
             policy: policy.id.name.clone(),

@@ -146,6 +146,8 @@ pub(crate) struct Chronology {
     pub(crate) imported: usize,
     /// The number of imported events whose labels all lack a time.
     pub(crate) without_label_time: usize,
+    /// The time of the first decision that was not stored.
+    pub(crate) first_unflagged_us: Option<i64>,
     /// The rulesets that made decisions in the period.
     pub(crate) rulesets: FxHashSet<Ruleset>,
     /// A digest of the events that have stored decisions, per table.
@@ -189,15 +191,17 @@ impl Chronology {
     ) -> Result<Chronology, Abort> {
         let mut chronology = Chronology { is_verification, ..Chronology::default() };
         let mut decisions = Sorter::new(&snapshot.scratch);
-        progress.begin("reading decisions", Some(snapshot.decisions() as u64));
+        progress.begin("reading decisions", Some(snapshot.decisions(policies) as u64));
 
         for (index, partition) in (0..).zip(snapshot.partitions()) {
-            partition.visit_all(snapshot.tables.decisions(), true, progress, |row| {
-                let row = DecisionRow(row);
-                let decision = DecisionHeader::from_row(row, partition.snapshots)?;
+            partition.visit_decisions(policies, progress, |id, decision| {
                 let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
                 let policy = policies[number];
-                let DecisionExtras { import, labels, .. } = decision.extras()?;
+                let DecisionExtras { import, labels, is_refusal, reference, .. } = decision.extras()?;
+                if reference.is_some() {
+                    let first_us = chronology.first_unflagged_us.get_or_insert(decision.decided_us);
+                    *first_us = decision.decided_us.min(*first_us);
+                }
 
                 chronology.imported += usize::from(import.is_some());
                 let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
@@ -207,7 +211,7 @@ impl Chronology {
                     Some(import) if is_verification => {
                         (if import.is_adopted { 0 } else { import.imported_us }, false)
                     }
-                    _ => (row.at(), period.contains(&decision.at_us)),
+                    _ => (decision.decided_us, period.contains(&decision.at_us) && !is_refusal),
                 };
 
                 let key = &decision.value_at(&policy.event, policy.home())?;
@@ -225,7 +229,7 @@ impl Chronology {
 
                 let fields = [number as u16, index, is_in_period.into()].map(u16::to_le_bytes);
                 let [layout, time, body] = decision.parts;
-                decisions.insert(position, &[fields.as_flattened(), row.id(), layout, time, body]);
+                decisions.insert(position, &[fields.as_flattened(), id, layout, time, body]);
                 Ok(())
             })?;
         }

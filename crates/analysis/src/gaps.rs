@@ -18,6 +18,8 @@ pub(crate) struct Gaps {
     pub(crate) without_label_time: usize,
     /// The tables whose labels are read, but that have rows which are copied instead of replayed.
     pub(crate) copied_labels: BTreeSet<String>,
+    /// The entity tables that rules read for decisions which did not store the values that they saw.
+    pub(crate) current_rows: BTreeSet<String>,
 }
 
 impl Gaps {
@@ -65,6 +67,9 @@ impl Gaps {
                 "in rows of {table} that this pack did not decide or import, rules saw the current labels, \
                  which can overstate their accuracy"
             )
+        }));
+        warnings.extend(self.current_rows.iter().map(|table| {
+            format!("for unflagged decisions, which are not stored, rules saw the current rows of {table}")
         }));
         Ok(warnings)
     }

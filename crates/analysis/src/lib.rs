@@ -49,9 +49,11 @@ use tollgate_rules::{
     deploy::deployments::StoredRuleset,
     model::{DecisionId, Ruleset, SystemTables, text_of},
     model_store::{self, ModelSet},
+    runtime::{stored_decision::DecisionHeader, system_tables::id_of, unflagged::EventRows},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    decision_tables::DecisionRow,
     record::column_value,
     row::RowRef,
     value::Value,
@@ -236,19 +238,52 @@ impl<'v> HistorySnapshot<'v> {
         tables.iter().try_for_each(|table| self.visit(*table, with_strings, progress, &mut visit))
     }
 
-    /// Visits the stored decisions of all packs in arbitrary order.
+    /// Visits the stored decisions of all packs, and the unflagged decisions in the event tables of `policies`,
+    /// in arbitrary order.
     fn visit_decisions(
         &self,
+        policies: &[&Policy],
         progress: &mut dyn Progress,
-        visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
+        mut visit: impl FnMut(&DecisionId, DecisionHeader<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
-        progress.begin("reading decisions", Some(self.decisions() as u64));
-        self.visit_all(self.tables.decisions(), true, progress, visit)
+        self.visit_all(self.tables.decisions(), true, progress, |row| {
+            let row = DecisionRow(row);
+            visit(&id_of(row.id()), DecisionHeader::from_row(row, self.snapshots)?)
+        })?;
+
+        let mut bytes = Vec::new();
+        for (policy, table, rows) in self.event_rows(policies) {
+            self.visit(table, true, progress, |row| {
+                let Some(decision) = rows.decision(row, self.snapshots)? else { return Ok(()) };
+                if decision.pack != policy.id.pack || decision.policy != policy.id.name {
+                    return Ok(());
+                }
+
+                bytes.clear();
+                decision.write(&mut bytes);
+                visit(&rows.decision_id(row), DecisionHeader::read(&bytes)?)
+            })?;
+        }
+
+        Ok(())
     }
 
-    /// Returns the number of stored decisions.
-    fn decisions(&self) -> usize {
-        self.tables.decisions().iter().map(|table| self.count(*table)).sum()
+    /// Returns the policies whose event rows can record unflagged decisions, with their tables and readers.
+    fn event_rows<'p>(&self, policies: &[&'p Policy]) -> Vec<(&'p Policy, TableId, EventRows<'p>)>
+    where
+        'v: 'p,
+    {
+        let catalog = self.catalog();
+        let rows = policies.iter().filter_map(|&policy| {
+            Some((policy, catalog.find(&policy.event.table_name)?, EventRows::new(policy, catalog)?))
+        });
+        rows.collect()
+    }
+
+    /// Returns the number of rows that [`HistorySnapshot::visit_decisions`] reads.
+    fn decisions(&self, policies: &[&Policy]) -> usize {
+        let events = self.event_rows(policies).into_iter().map(|(_, table, _)| table);
+        self.tables.decisions().iter().copied().chain(events).map(|table| self.count(table)).sum()
     }
 
     fn count(&self, table: TableId) -> usize {
@@ -275,20 +310,30 @@ impl<'v> HistorySnapshot<'v> {
     fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
         let event = &policy.event;
         let mut labels = Sorter::new(&self.scratch);
-        let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
-            let table = self.catalog().table(number);
-            let id = table.column(&event.names[event.id?])?;
-            let home = table.column(&event.names[policy.home()])?;
-            Some((number, table, id, home, table.column(&event.label_columns[0].0)?))
-        });
+        let found = event
+            .label
+            .filter(|_| event.is_identified())
+            .and(self.catalog().find(&event.table_name))
+            .and_then(|number| {
+                let table = self.catalog().table(number);
+                let id = event.id.and_then(|id| table.column(&event.names[id]));
+                let home = table.column(&event.names[policy.home()])?;
+                Some((number, table, id, home, table.column(&event.label_columns[0].0)?))
+            });
         let Some((number, table, id, home, label)) = found else { return Ok(Labels::default()) };
+
+        let rows = EventRows::new(policy, self.catalog());
+        let decision_id = |row: RowRef<'_>| match id {
+            Some(id) => text_of(&column_value(table, row, id)).map(|id| event.decision_id(&id)),
+            None => Some(rows.as_ref()?.decision_id(row)),
+        };
 
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
             if let Some(label) = text_of(&column_value(table, row, label))
-                && let Some(id) = text_of(&column_value(table, row, id))
+                && let Some(id) = decision_id(row)
             {
-                let key = Labels::key(&event.decision_id(&id), &column_value(table, row, home));
+                let key = Labels::key(&id, &column_value(table, row, home));
                 labels.insert(key, &[event.canonical_label(&label).as_bytes()]);
             }
             Ok(())
@@ -318,10 +363,7 @@ fn policies_with_decisions<'p>(
         .collect();
 
     if found.is_empty() {
-        let message = format!(
-            "pack {pack} has no policy that stores decisions; policies called by custom procedures do not \
-             store them"
-        );
+        let message = format!("pack {pack} has only scheduled policies, which make no decisions");
         return Err(Abort::coded("decisions_not_stored", message));
     }
     Ok(found)

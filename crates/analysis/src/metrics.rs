@@ -10,7 +10,7 @@ use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
 use tollgate_casework::{explanation::numeric, responses::Numeric};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
-    Policy, hex,
+    Policy,
     model::{DecisionId, iso, outcome_name, text_of},
     runtime::stored_decision::StoredDecision,
 };
@@ -76,7 +76,7 @@ impl Examples {
         }
 
         let event_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
-        let id = event_id.map_or_else(|| hex(id), String::from);
+        let id = event_id.map_or_else(|| decision.public_id(id), String::from);
         let at = iso(decision.at_us);
 
         self.0.insert(

@@ -19,7 +19,7 @@ use tollgate_rules::{
         evaluation::{Hits, evaluate},
         inputs::{StoreInputs, Stores},
         label_times::LabelLogs,
-        output_rows,
+        output_rows::{self, OtherColumns},
         side_effects::{self, set_columns},
         stored_decision::{IdentifiedDecision, StoredDecision},
         suppression,
@@ -33,7 +33,7 @@ use tollgate_schema::{
 };
 use tollgate_storage::{
     Store, WriteError, dynamic,
-    tier::{DiskWriter, FlushOptions, SegmentCache},
+    tier::{self, DiskWriter, FlushOptions, SegmentCache},
 };
 
 /// The source of a past event.
@@ -98,12 +98,14 @@ impl Sandbox {
     /// Creates an empty store. `TIERED` tables and those of `policies` move to `scratch` as they grow.
     pub(crate) fn new(catalog: &Arc<Catalog>, policies: &[&Policy], scratch: &Rc<dyn Scratch>) -> Sandbox {
         let declared = (0..).zip(&catalog.tables).filter(|(_, table)| table.tiered).map(|(id, _)| id);
+        let growing = policies.iter().copied().flat_map(tiering::growing_tables);
+        let growing = growing.filter(|table| tier::obstacle(catalog.table(*table)).is_none());
         Sandbox {
             store: Store::new(catalog.clone()),
             buffers: Buffers::default(),
             effects: Vec::new(),
             written_bytes: 0,
-            tiered: declared.chain(policies.iter().copied().flat_map(tiering::tables_of)).collect(),
+            tiered: declared.chain(growing).collect(),
             scratch: scratch.clone(),
             disk: None,
         }
@@ -121,7 +123,10 @@ impl Sandbox {
             && !stored.is_in_period
         {
             // Events in the period can read the computed columns of those before it.
-            if !stored.is_verification && policy.event.has_computed_outputs() {
+            if !stored.is_verification
+                && policy.event.has_computed_outputs()
+                && !decided.decision.extras.is_refusal
+            {
                 self.evaluate(policy, &decided.decision, origin)?;
                 self.compute_outputs(policy, &mut decided.decision)?;
             }
@@ -255,8 +260,8 @@ impl Sandbox {
             let inserted = if hits.is_none() && decided.decision.extras.import.is_some() {
                 import::insert_row(event, partitions.store_mut(0), &decided.id, &decided.decision, None)
             } else {
-                let columns = &event.column_sources;
-                output_rows::insert_row(&mut partitions.at(0), event.table, columns, decided, text)
+                let store = partitions.store_mut(0);
+                output_rows::insert_event(event, store, now_us, decided, OtherColumns::default(), text)
             };
             match (inserted, origin) {
                 // The key can be a duplicate if, after the decision, a SQL statement updated this row or

@@ -21,9 +21,9 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     model::{DecisionId, Ruleset, iso},
-    runtime::{stored_decision::StoredDecision, system_tables::id_of},
+    runtime::stored_decision::StoredDecision,
 };
-use tollgate_schema::{decision_tables::DecisionRow, timestamp::MICROS_PER_DAY};
+use tollgate_schema::timestamp::MICROS_PER_DAY;
 
 /// A rule is reported as idle if it matched no fraud during this period before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
@@ -43,7 +43,7 @@ pub fn run(
     let in_period = snapshot.during(active, &policies, period);
     ranking.check(&policies)?;
 
-    for policy in policies {
+    for &policy in &policies {
         // The statistics of the reviewers are not limited to the period.
         let labeled = if policy.outputs.reviews_per_day.is_some() { snapshot } else { &in_period };
         let report = Report {
@@ -58,15 +58,16 @@ pub fn run(
         reports.push((policy, report));
     }
 
-    in_period.visit_decisions(progress, |row| {
-        let row = DecisionRow(row);
-        let decision = StoredDecision::from_row(row, snapshot.snapshots)?;
+    progress.begin("reading decisions", Some(in_period.decisions(&policies) as u64));
+    in_period.visit_decisions(&policies, progress, |id, header| {
+        let decision = header.decode()?;
         let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
         if let Some((policy, report)) = entry
             && period.contains(&decision.at_us)
+            && !decision.extras.is_refusal
         {
-            report.add(snapshot, policy, &id_of(row.id()), decision);
+            report.add(snapshot, policy, id, decision);
         }
 
         Ok(())

@@ -8,7 +8,10 @@ use crate::{
 };
 use rustc_hash::FxHashSet;
 use tollgate_procedures::abort::Abort;
-use tollgate_rules::{Policy, runtime::stored_decision::DecisionHeader};
+use tollgate_rules::{
+    Policy,
+    runtime::{stored_decision::DecisionHeader, unflagged::EventRows},
+};
 use tollgate_schema::{catalog::TableId, record::column_value, row::RowRef, value::Value};
 
 const DECISION: u64 = 0;
@@ -60,14 +63,18 @@ pub(crate) fn undecided_rows(
         events.insert([ordered(at_us), hash, DECISION, events.inserts()], &[&decision.id()]);
     }
 
+    let rows = EventRows::new(policy, snapshot.catalog());
     let id_column = policy.event.id.and_then(column_of);
     for (index, row) in (0_u64..).zip(snapshot.rows(id)) {
         progress.step()?;
         let Some((at_us, hash)) = fingerprint_of(row.row()) else { continue };
         let event_id =
             id_column.map(|column| column_value(table, row.row(), column)).filter(|id| !id.is_null());
-        let decision_id = event_id.map(|id| policy.event.decision_id(&id.to_string()));
-        events.insert([ordered(at_us), hash, ROW, !index], &[decision_id.as_slice().as_flattened()]);
+        let derived_id = || rows.as_ref().map(|rows| rows.decision_id(row.row()));
+        let has_id = event_id.is_some();
+        let decision_id = event_id.map(|id| policy.event.decision_id(&id.to_string())).or_else(derived_id);
+        let parts = [&[has_id.into()], decision_id.as_slice().as_flattened()];
+        events.insert([ordered(at_us), hash, ROW, !index], &parts);
     }
 
     let events = events.finish();
@@ -83,11 +90,15 @@ pub(crate) fn undecided_rows(
             continue;
         }
 
-        // Event IDs identify the decided rows. Without IDs, the newest rows are assumed to be decided.
-        let ids = FxHashSet::from_iter(decisions.iter().map(|(_, id)| id));
+        // IDs identify the decided rows. Of those without an event ID, the newest are assumed to be decided.
+        let ids = FxHashSet::from_iter(decisions.iter().map(|(_, id)| &id[..]));
+        let mut rows =
+            Vec::from_iter(rows.iter().map(|(key, row)| (key, ids.contains(&row[1..]), row[0] == 1)));
+        rows.sort_by_key(|(_, is_decided, _)| !is_decided);
+
         let mut left = decisions.len();
-        for (key, id) in rows {
-            if left > 0 && (id.is_empty() || ids.contains(id)) {
+        for (key, is_decided, has_id) in rows {
+            if left > 0 && (is_decided || !has_id) {
                 left -= 1;
             } else {
                 undecided.insert([!key[3]], &[]);

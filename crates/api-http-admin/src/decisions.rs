@@ -29,7 +29,7 @@ use tollgate_rules::{
     Policy, decision_id,
     model::{DecisionId, iso},
     parse_id,
-    runtime::stored_decision::StoredDecision,
+    runtime::{stored_decision::StoredDecision, unflagged::Reference},
 };
 use tollgate_services::status::historical_packs;
 use tollgate_sys::clock;
@@ -81,26 +81,57 @@ async fn explain_decision(
 ) -> Result<Json<DecisionExplanation>> {
     budget::offload_handler().await;
     let registry = context.router.registry();
-    if let Some(explained) = histories::explain(&context, &caller, &id).await? {
-        return explanation_response(&context, &registry, &caller, explained).await;
+    let mut found = find(&context, &registry, &id).await?;
+
+    // A reference contains the key of the first entity.
+    let may_look_up = |policy: &Policy| {
+        let entity = policy.sources.entities.first();
+        entity.is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
+    };
+    for (_, event) in histories::find_events(&context, &registry, &id, may_look_up).await? {
+        if let Some(decision) = event.decision {
+            let (_, decision) = decode(EncodedDecision { id: DecisionId::default(), decision })?;
+            let id = event.id.as_deref().and_then(parse_id).unwrap_or_default();
+            found.push((id, decision));
+        }
     }
 
-    let mut found = find(&context, &registry, &id).await?;
+    found.sort_by_key(|(_, decision)| decision.decided_us);
+    found.dedup_by_key(|(id, decision)| decision.public_id(id) + &decision.decided_us.to_string());
     let summary =
         |(id, decision): &_| explanation::summary(id, decision, active_policy(&registry, decision).as_ref());
     let same_id = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
 
     let active = active_policy(&registry, &decision);
-    let policy = match active.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
-        Some(policy) => policy,
-        None => historical_policy(&context, &registry, decision.clone()).await?,
+    let key = active.as_ref().and_then(|active| first_key(&active.event, &active.sources, &decision));
+    let mut row = None;
+    if let Some((active, key)) = active.as_ref().zip(key.as_deref())
+        && active.event.result_columns.is_some()
+    {
+        let policy = &active.id.full_name;
+        let reference = Reference { policy, key, at_us: decision.at_us, arrival_us: decision.decided_us };
+        row = histories::find_events(&context, &registry, &reference.to_string(), |_| true).await?.pop();
+    }
+
+    let replayed = row.as_ref().and_then(|(policy, event)| explanation::explain_replayed(policy, event));
+    let (mut explained, policy) = match replayed.zip(active.clone()) {
+        Some(replayed) => replayed,
+        None => {
+            let policy = match active.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
+                Some(policy) => policy,
+                None => historical_policy(&context, &registry, decision.clone()).await?,
+            };
+            (explanation::explain(&id, &decision, &policy), policy)
+        }
     };
 
-    let mut explained = explanation::explain(&id, &decision, &policy);
     explained.same_id = same_id;
+    if let Some((_, event)) = &row {
+        explained.describe(event);
+    }
     if let Some(current) = active.filter(|current| current.event.table_name == policy.event.table_name)
-        && let Some(key) = first_key(&current.event, &current.sources, &decision)
+        && let Some(key) = key
     {
         let times = (decision.at_us, decision.decided_us);
         let history = histories::events_up_to(&context, &registry, &current, &key, times).await?;
@@ -144,7 +175,7 @@ fn choose(found: &[FoundDecision], id: &str, number: Option<usize>) -> Result<us
     }
 }
 
-/// Returns all decisions with the given ID, oldest first. Event IDs can repeat across tables and partitions.
+/// Returns all stored decisions with the given ID. Event IDs can repeat across tables and partitions.
 async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<Vec<FoundDecision>> {
     // Search all tables, because a table can outlive the policy that evaluated its events.
     let tables = registry
@@ -173,7 +204,6 @@ async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<
         found.extend(results.take(handle)?.map(decode).transpose()?);
     }
 
-    found.sort_by_key(|(_, decision)| decision.decided_us);
     Ok(found)
 }
 
@@ -223,8 +253,6 @@ struct PolicyTotals {
     pack: String,
     /// The stored procedure that evaluates the policy.
     procedure: String,
-    /// Whether that procedure is a custom one.
-    compiled: bool,
     /// The event column that holds each entity's key.
     #[schema(value_type = Map<String, String>)]
     entities: Map<String, Value>,
@@ -261,9 +289,7 @@ struct RuleTotal {
 async fn get_decision_totals(State(context): AppState) -> Result<Json<DecisionTotals>> {
     let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.decision_policy());
-    let entries =
-        policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
-    let policies: Vec<PolicyTotals> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();
+    let policies: Vec<PolicyTotals> = policies.map(|policy| totals(policy)).collect();
 
     let total: u64 = policies.iter().map(|policy| policy.decisions_total).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
@@ -277,11 +303,9 @@ async fn get_decision_totals(State(context): AppState) -> Result<Json<DecisionTo
     }))
 }
 
-fn totals(
-    policy: &Policy,
-    outcomes: [u64; Outcome::ALL.len()],
-    hits: impl Iterator<Item = u64>,
-) -> PolicyTotals {
+fn totals(policy: &Policy) -> PolicyTotals {
+    let outcomes = policy.stats.counters.outcomes();
+    let hits = policy.stats.counters.hits();
     let [accept, review, reject, block] = [Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block]
         .map(|outcome| outcomes[outcome as usize]);
     let rules = policy.logic.rules.iter().zip(hits);
@@ -293,27 +317,10 @@ fn totals(
         policy: policy.id.name.clone(),
         pack: policy.id.pack.clone(),
         procedure: policy.trigger.procedure.clone(),
-        compiled: policy.trigger.is_custom_procedure,
         entities: entities.collect(),
         ruleset: policy.id.ruleset.to_string(),
         decisions_total: outcomes.iter().sum(),
         outcomes: OutcomeTotals { accept, review, reject, block },
         rules: rules.map(|(rule, hits_total)| RuleTotal { name: rule.name.clone(), hits_total }).collect(),
     }
-}
-
-/// Returns the totals of compiled procedures since startup, from the executors' counters. Procedures without
-/// decisions are omitted, because every node includes the metro procedures even if it never uses them.
-fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<PolicyTotals> {
-    let counters = context.board.counters();
-    let entries =
-        registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
-            let policy = registered.evaluated_policy.as_ref()?;
-            let mut outcomes = counted.outcomes;
-            outcomes[Outcome::None as usize] = 0;
-            let hits = counted.rules.as_deref().copied().unwrap_or_default();
-            outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))
-        });
-
-    entries.collect()
 }

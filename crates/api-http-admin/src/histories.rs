@@ -1,8 +1,5 @@
 //! `/api/v1/decisions/about/{key}`: returns the event history of an entity, such as a card, account or
 //! device.
-//!
-//! This module also reconstructs the decisions of compiled procedures from their events, for the other
-//! `/api/v1/decisions` endpoints.
 
 use crate::{
     AppState, HttpContext,
@@ -20,8 +17,8 @@ use tollgate_api_http::{
 use tollgate_casework::{
     decisions::DECISIONS_MAX,
     explanation,
-    histories::{EntityHistory, EntityRead, EventFind, EventId, outcome_bits},
-    responses::{DecisionExplanation, EntityHistoryPage, HistoryEvent},
+    histories::{EntityHistory, EntityRead, EventFind, PastEvent, outcome_bits},
+    responses::{EntityHistoryPage, HistoryEvent},
 };
 use tollgate_node::{
     calls::system::{self, SystemCalls},
@@ -29,7 +26,7 @@ use tollgate_node::{
 };
 use tollgate_procedures::{system_call::SystemCall, transaction::Outcome};
 use tollgate_registry::Registry;
-use tollgate_rules::{Policy, model::iso};
+use tollgate_rules::{Policy, model::iso, runtime::unflagged::Reference};
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 
@@ -209,48 +206,25 @@ async fn call_all_partitions<C: SystemCall>(context: &HttpContext, call: &C) -> 
     Ok(handles.into_iter().map(|handle| results.take(handle)).collect::<Result<_, _>>()?)
 }
 
-/// Returns the policies that compiled procedures evaluate.
-fn compiled_policies(registry: &Registry) -> impl Iterator<Item = &Arc<Policy>> {
-    registry.policies().iter().filter(|policy| policy.trigger.is_custom_procedure)
-}
-
-/// Returns whether the caller may look up the policy's first entity, whose key identifies the decisions of a
-/// compiled procedure.
-fn may_look_up(caller: &Caller, registry: &Registry, policy: &Policy) -> bool {
-    policy
-        .sources
-        .entities
-        .first()
-        .is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
-}
-
-/// Explains a compiled procedure's decision. Returns `None` unless `text` is the ID of one of its events.
-pub(crate) async fn explain(
+/// Returns the rows that a reference or an event ID names, in the tables that record unflagged decisions.
+pub(crate) async fn find_events(
     context: &HttpContext,
-    caller: &Caller,
-    text: &str,
-) -> Result<Option<DecisionExplanation>> {
-    let registry = context.router.registry();
-    let Some(EventId { procedure, key, at_us, ordinal }) = EventId::parse(text) else {
-        return Ok(None);
-    };
+    registry: &Registry,
+    id: &str,
+    may_look_up: impl Fn(&Policy) -> bool,
+) -> Result<Vec<(Arc<Policy>, PastEvent)>> {
+    let reference = Reference::parse(id);
+    let mut found = Vec::new();
+    for policy in registry.policies().iter().filter(|policy| policy.event.result_columns.is_some()) {
+        let is_named = reference.as_ref().is_some_and(|reference| reference.policy == policy.id.full_name);
+        if is_named && may_look_up(policy) || !is_named && policy.event.id.is_some() {
+            let call = EventFind { policy: (&**policy).into(), id: id.to_string() };
+            let events = system::call(&context.router, None, call).await?;
+            found.extend(events.into_iter().map(|event| (policy.clone(), event)));
+        }
+    }
 
-    let policy = compiled_policies(&registry)
-        .find(|policy| policy.trigger.procedure == procedure && may_look_up(caller, &registry, policy));
-    let Some((policy, value)) = policy.and_then(|policy| Some((policy, policy.key(0, key)?))) else {
-        return Ok(None);
-    };
-
-    let call = EventFind { policy: (&**policy).into(), key: key.to_string(), at_us, ordinal };
-    let event = system::call(&context.router, context.router.ring().partition_of_value(&value), call).await?;
-    let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
-        return Ok(None);
-    };
-
-    // Compiled procedures do not store the decision time.
-    let history = events_up_to(context, &registry, policy, key, (at_us, i64::MAX)).await?;
-    explained.history = Some(history);
-    Ok(Some(explained))
+    Ok(found)
 }
 
 /// Returns the history shown in an explanation: the latest events of the policy's first entity that occurred

@@ -6,7 +6,6 @@
 //! The remaining routes are in `tollgate-api-http-admin`.
 
 pub mod access;
-mod activity;
 pub mod arguments;
 mod bank_messages;
 mod body;
@@ -82,7 +81,6 @@ pub fn routes(
     table.add(context, import::routes());
     table.add(context, mcp::routes());
     table.add(context, search::routes());
-    table.add(context, activity::routes());
     table.add(context, lists::routes());
     table.add(context, tokens::routes());
     table.add(context, model_files::routes());

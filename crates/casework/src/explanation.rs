@@ -47,6 +47,7 @@ use tollgate_schema::{
 pub fn can_explain(policy: &Policy, decision: &StoredDecision<'_>) -> bool {
     policy.id.ruleset == decision.ruleset
         && (decision.extras.import.is_some()
+            || decision.extras.is_refusal
             || Observations::decode(&policy.logic.program, &decision.observations).is_ok())
 }
 
@@ -76,7 +77,7 @@ pub fn summary(
     let DecisionExtras { muted, shadow, .. } = &decision.extras;
     DecisionSummary {
         decision: DecisionFields {
-            id: hex(id),
+            id: decision.public_id(id),
             event: event.and_then(text_of),
             policy: decision.policy.to_string(),
             pack: decision.pack.to_string(),
@@ -153,7 +154,7 @@ fn explain_in_full(
             (name.clone(), typed_json(value, policy.event.type_of(OutputField::Value(position))))
         })
         .collect();
-    if decision.extras.import.is_some() {
+    if decision.extras.import.is_some() || decision.extras.is_refusal {
         return DecisionExplanation { values, ..outline };
     }
 
@@ -631,25 +632,25 @@ fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
     StoredDecision::read(past.decision.as_ref()?).ok()
 }
 
-/// Explains an event that a custom procedure decided.
-pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionExplanation> {
-    let id = DecisionId::default();
-    let decision = decision_of(past)?;
-    let record = past.record.as_ref()?;
-    let explained = match record.failed_check {
-        None => explain(&id, &decision, policy),
-        Some(_) => DecisionExplanation { rules: Vec::new(), ..outline(&id, &decision, policy) },
-    };
-
+/// Explains the decision that an event's row records, with the observations of the active rules.
+pub fn explain_replayed(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionExplanation> {
+    let decision = decision_of(past).filter(|decision| decision.extras.reference.is_some())?;
     Some(DecisionExplanation {
-        decision: DecisionFields { id: past.id.clone()?, ..explained.decision },
-        values: record.values.clone(),
-        what: Some(record.summary.clone()),
-        passed: Some(record.passed.clone()),
-        judged_again: Some(record.failed_check.is_none()),
+        judged_again: Some(!decision.extras.is_refusal),
         judged_otherwise: Some(past.has_different_outcome),
-        ..explained
+        ..explain(&DecisionId::default(), &decision, policy)
     })
+}
+
+impl DecisionExplanation {
+    /// Adds the description of the event's row, if it has one.
+    pub fn describe(&mut self, past: &PastEvent) {
+        if let Some(record) = &past.record {
+            self.values = record.values.clone();
+            self.what = Some(record.summary.clone());
+            self.passed = Some(record.passed.clone());
+        }
+    }
 }
 
 /// Converts a value to JSON in the same format as policy responses.

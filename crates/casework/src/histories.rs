@@ -1,26 +1,18 @@
 //! Entity histories: the events of one card, account or device, newest first. Each read is bounded, so it
 //! runs as an ordinary call and needs no read snapshot.
-//!
-//! Custom procedures that evaluate rules do not store decisions, because storing a decision costs more than
-//! storing its event. Instead, an [`EventReader`] derives the outcome from the event's row. The reasons come
-//! from reevaluating the event with the active rules against the preceding rows.
 
+mod replay;
 mod scan;
 
+pub use replay::EventFind;
 pub use scan::{Activity, EntityScan, Position, TimelinePage, TimelineRead};
 
 use crate::{
-    activity::{self, ActivityCount},
     decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range},
     search::{self, EventSearch},
 };
 use bytes::Bytes;
-use std::{
-    cell::{Cell, OnceCell},
-    ops::RangeInclusive,
-    ptr,
-    sync::Arc,
-};
+use std::{cell::OnceCell, sync::Arc};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{
     abort::Abort,
@@ -31,15 +23,14 @@ use tollgate_procedures::{
 use tollgate_rules::{
     event_reader::{EventReader, EventReaders, EventRecord},
     model::{
-        ColumnSource, DataSources, DecisionId, Evaluation, EventTable, OutputField, Policies, Policy,
-        PolicyName, Texts, hex, parse_id,
+        ColumnSource, DataSources, DecisionId, EventTable, OutputField, Policies, Policy, PolicyName,
+        parse_id,
     },
     runtime::{
-        buffers::Buffers,
-        evaluation,
         inputs::{StoreInputs, Stores},
-        stored_decision::{DecisionExtras, StoredDecision},
+        stored_decision::StoredDecision,
         system_tables::id_of,
+        unflagged::EventRows,
     },
 };
 use tollgate_schema::{catalog::TableId, record::column_value, row::RowRef, value::Value};
@@ -52,10 +43,6 @@ const HISTORY_ROWS_MAX: usize = 20_000;
 /// The number of simultaneous decisions that are compared with a row without an ID. Only imports have more.
 const TIES_MAX: usize = 128;
 
-/// The number of rows that reevaluation may scan per call. Further events are returned without reasons. This
-/// bounds the cost of heavily used cards, whose windows are large.
-const EVALUATED_ROWS_MAX: usize = 20_000;
-
 message! {
     /// An event row and its decision.
     struct PastEvent {
@@ -63,9 +50,9 @@ message! {
         row: EncodedRow,
         /// The encoded `StoredDecision`, or `None` if no decision was made or it has expired.
         decision: Option<Bytes>,
-        /// The decision ID, or an [`EventId`] for a custom procedure.
+        /// The public ID of the decision.
         id: Option<String>,
-        /// The event's description, for custom procedures only.
+        /// The event's description, if its table has a reader.
         record: Option<EventRecord>,
         /// Whether reevaluation with the active rules contradicts the recorded outcome.
         has_different_outcome: bool,
@@ -107,54 +94,13 @@ system_call! {
     }
 }
 
-system_call! {
-    /// Returns one event of a custom procedure, with the observations needed to explain it.
-    EventFind("@Event") -> Option<PastEvent> {
-        policy: PolicyName,
-        key: String,
-        at_us: i64,
-        ordinal: u32,
-    }
-}
-
-/// The ID of a custom procedure's event, such as `ValidateEntry:4242:1700000000000000:0`.
-#[derive(Debug, PartialEq, Eq)]
-pub struct EventId<'a> {
-    pub procedure: &'a str,
-    pub key: &'a str,
-    pub at_us: i64,
-    /// The number of earlier events with the same key and timestamp.
-    pub ordinal: u32,
-}
-
-impl EventId<'_> {
-    pub fn parse(text: &str) -> Option<EventId<'_>> {
-        let (procedure, rest) = text.split_once(':')?;
-        let (rest, ordinal) = rest.rsplit_once(':')?;
-        let (key, at_us) = rest.rsplit_once(':')?;
-        let at_us = at_us.parse().ok().filter(|at_us| (1 - i64::MAX..i64::MAX).contains(at_us))?;
-        Some(EventId { procedure, key, at_us, ordinal: ordinal.parse().ok()? })
-    }
-}
-
 /// Encodes a set of outcomes as a bit mask.
 pub fn outcome_bits(outcomes: impl IntoIterator<Item = Outcome>) -> u16 {
     outcomes.into_iter().fold(0, |bits, outcome| bits | 1 << outcome as u16)
 }
 
-/// Returns the action name to display for an outcome of a custom procedure.
-pub fn action_of(outcome: Outcome) -> &'static str {
-    match outcome {
-        Outcome::None => "",
-        Outcome::Accept => "ACCEPT",
-        Outcome::Review => "REVIEW",
-        Outcome::Reject => "REFUSE",
-        Outcome::Block => "FRAUD",
-    }
-}
-
 /// Returns the system procedures that read entity histories and events.
-pub(crate) fn procedures(policies: &Policies, readers: EventReaders) -> [Procedure; 7] {
+pub(crate) fn procedures(policies: &Policies, readers: EventReaders) -> [Procedure; 6] {
     let known = Arc::new((policies.clone(), readers));
     let policies = policies.clone();
     [
@@ -168,8 +114,7 @@ pub(crate) fn procedures(policies: &Policies, readers: EventReaders) -> [Procedu
             |call: &EventSearch| &call.policy,
             |events, call| search::events::search(events, &call.probe, events.current.now_us),
         ),
-        procedure(&known, |call: &EventFind| &call.policy, |events, call| Ok(events.find(&call))),
-        procedure(&known, |call: &ActivityCount| &call.policy, |events, call| activity::count(events, &call)),
+        replay::procedure(&known),
     ]
 }
 
@@ -181,25 +126,8 @@ fn procedure<C: SystemCall>(
     let known = known.clone();
     let run = move |tx: &mut Tx<'_>, call: C| {
         let policy = known.0.find(name_of(&call))?;
-        let reads_event_table = |reader: &&dyn EventReader| {
-            policy.trigger.is_custom_procedure
-                && reader.table().eq_ignore_ascii_case(&policy.event.table_name)
-        };
-        let reader = known.1.get(&policy.trigger.procedure).copied().filter(reads_event_table);
         let store = tx.store();
-
-        code(
-            &Events {
-                policy,
-                reader,
-                store,
-                stores: &[store],
-                current: Stores::from_transaction(tx),
-                evaluated_rows: Cell::new(0),
-                customers: OnceCell::new(),
-            },
-            call,
-        )
+        code(&Events::new(policy, &known.1, &[store], Stores::from_transaction(tx)), call)
     };
 
     Procedure::system(run).read_only()
@@ -214,12 +142,31 @@ pub(crate) struct Events<'a> {
     stores: &'a [&'a Store],
     /// `store` in the form that rule evaluation needs.
     current: Stores<'a>,
-    evaluated_rows: Cell<usize>,
+    /// Set if the rows can record decisions that are not stored.
+    pub(crate) rows: Option<EventRows<'a>>,
     /// The customers whose histories this call searches for an entity without an index.
     customers: OnceCell<Vec<Value>>,
 }
 
-impl Events<'_> {
+impl<'a> Events<'a> {
+    fn new(
+        policy: &'a Policy,
+        readers: &EventReaders,
+        stores: &'a [&'a Store; 1],
+        current: Stores<'a>,
+    ) -> Events<'a> {
+        let [store] = *stores;
+        Events {
+            policy,
+            reader: readers.get(&policy.event.table_name).copied(),
+            store,
+            stores,
+            current,
+            rows: EventRows::new(policy, store.catalog()),
+            customers: OnceCell::new(),
+        }
+    }
+
     fn entity_history(&self, call: &EntityRead) -> Result<EntityHistory, Abort> {
         let mut history = EntityHistory {
             row: None,
@@ -292,29 +239,6 @@ impl Events<'_> {
         (rows, next_page_us)
     }
 
-    /// Returns whether the call has enough budget left to find the reasons for another event.
-    pub(crate) fn can_reevaluate(&self) -> bool {
-        self.evaluated_rows.get() < EVALUATED_ROWS_MAX
-    }
-
-    fn find(&self, call: &EventFind) -> Option<PastEvent> {
-        let key = self.policy.key(0, &call.key)?;
-        let rows = self.rows_at(&key, call.at_us);
-        Some(self.recorded(self.reader?, *rows.get(call.ordinal as usize)?, true))
-    }
-
-    /// Returns the first entity's rows with this timestamp, in arrival order.
-    fn rows_at<'k>(&'k self, key: &'k Value, at_us: i64) -> Vec<RowRef<'k>> {
-        let mut rows = Vec::new();
-        self.visit(0, key, at_us..=at_us, |row| {
-            rows.push(row);
-            rows.len() < DECISIONS_MAX
-        });
-
-        rows.reverse();
-        rows
-    }
-
     pub(crate) fn column(&self, row: RowRef<'_>, source: ColumnSource) -> Option<Value> {
         let column = self.policy.event.column_sources.iter().position(|known| *known == source)?;
         let value = column_value(self.store.catalog().table(self.policy.event.table), row, column);
@@ -328,10 +252,20 @@ impl Events<'_> {
         }
     }
 
-    fn stored_decision(
-        &self,
-        row: RowRef<'_>,
-    ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
+    /// Returns the decision of a row, whether it is stored or recorded in the row.
+    fn decision(&self, row: RowRef<'_>) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
+        if let Some(rows) = &self.rows {
+            let id = rows.decision_id(row);
+            if let Some(decision) = rows.decision(row, self.store)? {
+                return Ok(Some((id, decision.into_owned())));
+            }
+            if self.policy.event.id.is_none()
+                && let Some(decision) = self.policy.sources.system_tables.decision(self.store, &id)?
+            {
+                return Ok(Some((id, decision)));
+            }
+        }
+
         let event_id = self.policy.event.id.and_then(|id| self.column(row, ColumnSource::Value(id)));
         let id = match event_id {
             Some(event_id) => Some(self.policy.event.decision_id(&event_id.to_string())),
@@ -389,112 +323,22 @@ impl Events<'_> {
     }
 
     fn event(&self, row: RowRef<'_>) -> Result<PastEvent, Abort> {
-        Ok(match self.reader {
-            Some(reader) => self.recorded(reader, row, false),
-            None => {
-                let (id, decision) = self.stored_decision(row)?.unzip();
-                PastEvent { id: id.as_ref().map(hex), ..self.plain(row, decision) }
-            }
+        let found = self.decision(row)?;
+        Ok(PastEvent {
+            at_us: self.time_of(row),
+            row: row.into(),
+            id: found.as_ref().map(|(id, decision)| decision.public_id(id)),
+            decision: found.map(|(_, decision)| encode(&decision)),
+            record: self.reader.map(|reader| reader.record(self.store, row)),
+            has_different_outcome: false,
         })
     }
-
-    fn plain(&self, row: RowRef<'_>, decision: Option<StoredDecision<'_>>) -> PastEvent {
-        let decision = decision.map(|decision| {
-            let mut bytes = Vec::new();
-            decision.write(&mut bytes);
-            Bytes::from(bytes)
-        });
-
-        let at_us = self.time_of(row);
-        let row = row.into();
-        PastEvent { at_us, row, decision, id: None, record: None, has_different_outcome: false }
-    }
-
-    /// Reconstructs the decision for a custom procedure's event. Unless `explains` is set, only events that
-    /// the rules declined are reevaluated.
-    pub(crate) fn recorded(&self, reader: &dyn EventReader, row: RowRef<'_>, explains: bool) -> PastEvent {
-        let policy = self.policy;
-        let at_us = self.time_of(row);
-        let outcome = reader.outcome(row);
-        let record = reader.record(self.store, row);
-        if outcome == Outcome::None {
-            return PastEvent { record: Some(record), ..self.plain(row, None) };
-        }
-
-        let value = |position| self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null);
-        let event: Vec<Value> = (0..policy.event.names.len()).map(value).collect();
-        let key = &event[policy.home()];
-        let ordinal = self.rows_at(key, at_us).iter().position(|other| is_same(*other, row)).unwrap_or(0);
-        let id = format!("{}:{key}:{at_us}:{ordinal}", policy.trigger.procedure);
-
-        let mut evaluation = bare_evaluation(outcome, record.failed_check.clone());
-        let mut observations = Vec::new();
-        let mut has_different_outcome = false;
-        let needs_reasons = outcome != Outcome::Accept && self.can_reevaluate();
-
-        if record.failed_check.is_none() && (explains || needs_reasons) {
-            let current = StoreInputs::new(&policy.sources, self.current, &event);
-            let inputs = InputsBefore { current, events: self, row, at_us };
-            let mut buffers = Buffers::default();
-            let is_declined = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
-
-            match evaluation::evaluate(&policy.logic, &event, at_us, &inputs, |_| false, &mut buffers) {
-                Ok((reevaluated, _)) => {
-                    buffers.observations.encode(&mut observations);
-                    has_different_outcome = is_declined(reevaluated.outcome) != is_declined(outcome);
-                    if !has_different_outcome {
-                        evaluation.rules = reevaluated.rules;
-                        evaluation.reasons = reevaluated.reasons;
-                    } else if is_declined(outcome) {
-                        evaluation
-                            .reasons
-                            .push("Declined based on rules, lists or events that have since changed");
-                    }
-                }
-                Err(error) => evaluation.reasons.push(&error.to_string()),
-            }
-        }
-
-        let decision = StoredDecision {
-            policy: (&policy.id.name).into(),
-            pack: (&policy.id.pack).into(),
-            ruleset: policy.id.ruleset,
-            decided_us: at_us,
-            at_us,
-            event,
-            columns: (&policy.event.columns).into(),
-            observations: observations.into(),
-            evaluation,
-            extras: DecisionExtras::default(),
-        };
-
-        PastEvent {
-            id: Some(id),
-            record: Some(record),
-            has_different_outcome,
-            ..self.plain(row, Some(decision))
-        }
-    }
 }
 
-fn bare_evaluation<'a>(outcome: Outcome, reason: Option<String>) -> Evaluation<'a> {
-    Evaluation {
-        outcome,
-        action: action_of(outcome).into(),
-        score: None,
-        level: None,
-        severity: None,
-        coverage: 100,
-        rules: Vec::new(),
-        reasons: reason.as_deref().into_iter().collect(),
-        advice: Texts::default(),
-        customer: None,
-    }
-}
-
-/// Compares rows by address, because two events can be equal in every column.
-fn is_same(row: RowRef<'_>, other: RowRef<'_>) -> bool {
-    ptr::eq(row.fixed.as_ptr(), other.fixed.as_ptr())
+fn encode(decision: &StoredDecision<'_>) -> Bytes {
+    let mut bytes = Vec::new();
+    decision.write(&mut bytes);
+    bytes.into()
 }
 
 /// Returns the key of a decision's first entity, in the format that [`Policy::key`] parses.
@@ -505,72 +349,4 @@ pub fn first_key(
 ) -> Option<String> {
     let key = decision.event_for(event_table).swap_remove(sources.entities.first()?.value);
     (!key.is_null()).then(|| key.to_string())
-}
-
-/// Rule inputs whose histories end before a given event. Entity rows, lists and ledgers have their current
-/// state.
-struct InputsBefore<'a> {
-    current: StoreInputs<'a>,
-    events: &'a Events<'a>,
-    row: RowRef<'a>,
-    at_us: i64,
-}
-
-impl RuleInputs for InputsBefore<'_> {
-    fn is_known(&self, entity: usize) -> bool {
-        self.current.is_known(entity)
-    }
-
-    fn row(&self, entity: usize) -> Option<RowRef<'_>> {
-        self.current.row(entity)
-    }
-
-    fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
-        self.current.balance(entity, ledger)
-    }
-
-    fn take_truncation(&self) -> bool {
-        self.current.take_truncation()
-    }
-
-    fn is_listed(&self, list: usize, value: &Value) -> bool {
-        self.current.is_listed(list, value)
-    }
-
-    fn visit_history<'a>(
-        &'a self,
-        entity: usize,
-        history: usize,
-        times: RangeInclusive<i64>,
-        mut visit: impl FnMut(RowRef<'a>) -> bool,
-    ) {
-        let policy = self.events.policy;
-        let is_event_table = policy.sources.entities[entity].histories[history].table == policy.event.table;
-        let mut is_before = !is_event_table;
-
-        self.current.visit_history(entity, history, *times.start()..=self.at_us.min(*times.end()), |row| {
-            self.events.evaluated_rows.update(|rows| rows + 1);
-            if is_before || self.events.time_of(row) < self.at_us {
-                is_before = true;
-                return visit(row);
-            }
-
-            is_before = is_same(row, self.row);
-            true
-        });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn event_id_parsing_allows_colons_in_key() {
-        let id = EventId { procedure: "Tap", key: "a:b", at_us: -5, ordinal: 2 };
-        assert_eq!(EventId::parse("Tap:a:b:-5:2"), Some(id));
-        for text in ["", "tx1", "Tap:1:2", "Tap:1:now:0", "Tap:1:2:-1", "Tap:1:-9223372036854775808:0"] {
-            assert_eq!(EventId::parse(text), None, "{text}");
-        }
-    }
 }

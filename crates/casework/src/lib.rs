@@ -3,7 +3,6 @@
 //!
 //! The crate performs no I/O and reads no clock.
 
-pub mod activity;
 pub mod cases;
 pub mod comments;
 pub mod decisions;

@@ -1,11 +1,11 @@
 //! The names and units that a client needs to filter and display a policy's decisions.
 
-use crate::{activity::reader_of, histories::action_of};
 use serde::Serialize;
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
     masking::MaskContext,
     model::{Currency, Policy, outcome_name},
+    runtime::evaluation::REFUSE,
 };
 use utoipa::ToSchema;
 
@@ -15,7 +15,7 @@ pub struct PolicyMetadata {
     policy: String,
     pack: String,
     ruleset: String,
-    /// False for a scheduled policy and for one that a custom procedure evaluates.
+    /// False for a scheduled policy.
     stores_decisions: bool,
     scheduled: bool,
     has_score: bool,
@@ -34,8 +34,6 @@ pub struct PolicyMetadata {
     /// The labels that count as fraud.
     fraud_labels: Vec<String>,
     money: Option<MoneyMetadata>,
-    /// Null unless `/api/v1/decisions/activity` counts the policy's events.
-    activity: Option<ActivityMetadata>,
 }
 
 /// An action and its category.
@@ -65,40 +63,31 @@ struct MoneyMetadata {
     minor_units: bool,
 }
 
-/// A custom procedure's nouns for its events and their sources.
-#[derive(Debug, Serialize, ToSchema)]
-struct ActivityMetadata {
-    /// For example, `tap`.
-    event: String,
-    /// For example, `station`.
-    source: String,
-}
-
 impl PolicyMetadata {
     pub(crate) fn new(context: MaskContext<'_>, policy: &Policy) -> PolicyMetadata {
         let event = &policy.event;
-        let reader = reader_of(context, policy);
         let action = |action: &str, outcome| ActionMetadata {
             action: action.to_string(),
             outcome: outcome_name(outcome).to_string(),
         };
-        let actions = match reader {
-            Some(_) => {
-                Outcome::ALL[1..].iter().map(|outcome| action(action_of(*outcome), *outcome)).collect()
-            }
-            None => policy.logic.actions.iter().map(|(name, outcome)| action(name, *outcome)).collect(),
-        };
+        let mut actions =
+            Vec::from_iter(policy.logic.actions.iter().map(|(name, outcome)| action(name, *outcome)));
 
-        let procedure_currency = reader.and_then(|reader| reader.currency());
+        // Any calling procedure can refuse an event, but only tables with a reader are known to have one.
+        if context.event_readers.contains_key(&event.table_name)
+            && policy.logic.outcome(REFUSE) == Outcome::None
+        {
+            actions.push(action(REFUSE, Outcome::Reject));
+        }
+
         let money = event.money.map(|money| MoneyMetadata {
             column: event.names[money].clone(),
             currency: match &event.currency {
                 Some(Currency::Fixed(code)) => Some(code.clone()),
-                Some(Currency::Column(_)) => None,
-                None => procedure_currency.map(str::to_string),
+                Some(Currency::Column(_)) | None => None,
             },
             currency_column: event.currency_column().map(|value| event.names[value].clone()),
-            minor_units: event.has_minor_units || procedure_currency.is_some(),
+            minor_units: event.has_minor_units,
         });
 
         let entities = policy.sources.entities.iter().map(|entity| EntityMetadata {
@@ -122,10 +111,6 @@ impl PolicyMetadata {
             procedure: policy.trigger.procedure.clone(),
             fraud_labels: event.fraud.clone(),
             money,
-            activity: reader.map(|reader| {
-                let (event, source) = reader.nouns();
-                ActivityMetadata { event: event.to_string(), source: source.to_string() }
-            }),
         }
     }
 }

@@ -84,7 +84,7 @@ pub struct DecisionSummary {
     /// The reasons that support the outcome. Present only if `reasons` would be misleading.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grounds: Option<Vec<String>>,
-    /// A custom procedure's description of the event, such as `entry at Harvard`.
+    /// A description of the event, such as `entry at Harvard`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// The value of the policy's money column.
@@ -134,13 +134,13 @@ pub struct DecisionExplanation {
     /// The reason why rule details are unavailable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unexplained: Option<String>,
-    /// A custom procedure's description of the event, such as `entry at Harvard`.
+    /// A description of the event, such as `entry at Harvard`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// The built-in checks of a custom procedure that the event passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<Vec<String>>,
-    /// Whether a custom procedure's event was reevaluated with the active rules.
+    /// Whether the decision was not stored, and its event was reevaluated with the active rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub judged_again: Option<bool>,
     /// Whether that reevaluation contradicts the recorded outcome.
@@ -272,7 +272,7 @@ pub struct HistoryEvent {
     /// The event's current row.
     #[schema(value_type = Map<String, Value>)]
     pub values: Value,
-    /// A custom procedure's description of the event, such as `entry at Harvard`.
+    /// A description of the event, such as `entry at Harvard`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

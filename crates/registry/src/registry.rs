@@ -5,6 +5,7 @@
 
 pub(crate) mod compiled;
 mod pack_check;
+mod policy_calls;
 mod shared;
 mod sql_procedures;
 
@@ -21,13 +22,15 @@ use std::{
     },
 };
 use tollgate_procedures::{
-    builtin, defaults, loaders,
+    builtin,
+    callee::CalledPolicy,
+    defaults, loaders,
     parameter::ParameterError,
     procedure::Procedure,
     sql::SqlError,
     system_call::SystemCall,
     tasks::{self, RunTaskEverywhere, RunTaskInPartition, Tasks},
-    transaction::{RULES_MAX, RuleEvaluator},
+    transaction::RULES_MAX,
 };
 use tollgate_rules::{
     CompiledCatalog, PackError, PackProcedures, Policies, Policy, ProcedureFactory,
@@ -76,6 +79,8 @@ pub enum RegistryError {
     Pack(#[from] PackError),
     #[error("table {table} must match the definition compiled into {procedures}: {reason}")]
     Needed { procedures: String, table: String, reason: String },
+    #[error("procedure {procedure} calls policy {policy}, which {reason}")]
+    PolicyCall { procedure: String, policy: String, reason: String },
     /// The change conflicts with a SQL procedure, a view, a constraint or existing rows.
     #[error(transparent)]
     Sql(SqlError),
@@ -95,8 +100,10 @@ pub struct RegisteredProcedure {
     pub reads_tables: Vec<TableId>,
     /// The policy that defines this procedure, if it is a decision procedure or its dry run.
     pub policy: Option<Arc<Policy>>,
-    /// The policy that its compiled code evaluates.
-    pub evaluated_policy: Option<Arc<Policy>>,
+    /// The policies that its compiled code calls.
+    pub callees: Vec<CalledPolicy>,
+    /// The names of the rules of that policy, if there is exactly one.
+    callee_rules: Option<Vec<String>>,
     /// The audit log's description of the personal data that a call reads, if it reads any.
     pub personal_reads: Option<Box<str>>,
     origin: Origin,
@@ -125,12 +132,6 @@ enum Origin {
 type Derived = (Arc<Procedure>, Origin, Option<Arc<Policy>>);
 
 impl RegisteredProcedure {
-    /// Returns the rules to attach to this procedure's transactions.
-    #[inline]
-    pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
-        self.evaluated_policy.as_deref().map(|policy| policy as &dyn RuleEvaluator)
-    }
-
     /// Returns whether `limits.transaction_disk_rows` applies. Rules have their scan limit instead, and
     /// system procedures work in batches, except for those that run ad hoc writes.
     #[inline]
@@ -140,7 +141,7 @@ impl RegisteredProcedure {
             _ if self.procedure.internal => {
                 [RunTaskInPartition::NAME, RunTaskEverywhere::NAME].contains(&self.procedure.name.as_str())
             }
-            _ => self.evaluated_policy.is_none(),
+            _ => self.callees.is_empty(),
         }
     }
 
@@ -196,12 +197,8 @@ impl RegisteredProcedure {
 
     /// Returns the procedure's rule names. Rule `n` corresponds to bit `n` of a decision's hit mask.
     pub fn rules(&self) -> Vec<&str> {
-        match &self.evaluated_policy {
-            Some(policy) => {
-                policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.as_str()).collect()
-            }
-            None => self.procedure.rules.iter().map(String::as_str).collect(),
-        }
+        let names = self.callee_rules.as_ref().unwrap_or(&self.procedure.rules);
+        names.iter().take(RULES_MAX).map(String::as_str).collect()
     }
 
     /// Returns whether the argument that a caller sends at `position` is converted to a token.
@@ -270,8 +267,6 @@ pub struct Registry {
     folded: FxHashMap<String, ProcedureId>,
     /// Decision procedures by HTTP path.
     paths: FxHashMap<String, ProcedureId>,
-    /// The policies that compiled procedures evaluate, by procedure name.
-    evaluated_policies: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
     /// Keeps the models of the packs loaded, so that the next schema change can compile them.
     models: ModelSet,
@@ -330,7 +325,6 @@ impl Registry {
             exact: FxHashMap::default(),
             folded: FxHashMap::default(),
             paths: FxHashMap::default(),
-            evaluated_policies: FxHashMap::default(),
             policies: Policies::default(),
             models: ModelSet::default(),
             event_readers: EventReaders::new(),
@@ -424,13 +418,12 @@ impl Registry {
                 self.check_new(procedure)?;
                 self.push(procedure.clone(), Origin::Pack, policy.clone());
             }
+        }
 
-            for (name, policy) in compiled_pack.custom_procedure_policies() {
-                if let Some(id) = self.find(&name) {
-                    self.procedures[usize::from(id)].evaluated_policy = Some(policy.clone());
-                }
-                self.evaluated_policies.insert(name, policy);
-            }
+        // A compiled procedure may have been added before the pack that it calls.
+        for id in 0..self.procedures.len() {
+            (self.procedures[id].callees, self.procedures[id].callee_rules) =
+                self.link(&self.procedures[id].procedure);
         }
 
         // This schema may add tables that the SQL procedures of an earlier schema need.
@@ -461,9 +454,9 @@ impl Registry {
         Ok(tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?)
     }
 
-    /// Registers the reader that displays and explains the events of a compiled procedure.
-    pub fn event_reader(mut self, procedure: &str, reader: &'static dyn EventReader) -> Registry {
-        self.event_readers.insert(procedure.to_string(), reader);
+    /// Registers the reader that describes the rows of an event table to investigators.
+    pub fn event_reader(mut self, table: &str, reader: &'static dyn EventReader) -> Registry {
+        self.event_readers.insert(table.to_ascii_uppercase(), reader);
         self
     }
 
@@ -540,8 +533,12 @@ impl Registry {
 
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
-        let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
-        let reads = self.personal_reads(&procedure, origin, policy.as_deref());
+        let (callees, callee_rules) = self.link(&procedure);
+        let mut reads = self.personal_reads(&procedure, origin, policy.as_deref());
+        for callee in callees.iter().filter_map(|called| called.callee.as_ref()) {
+            reads.merge(callee.personal_reads(&self.catalog));
+        }
+
         let personal_reads = (!reads.is_empty()).then(|| format!("{reads} in {}", procedure.name).into());
         let tables = tables.into();
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
@@ -552,7 +549,8 @@ impl Registry {
             tables,
             reads_tables,
             policy,
-            evaluated_policy,
+            callees,
+            callee_rules,
             personal_reads,
             origin,
             serial,
@@ -722,7 +720,6 @@ impl Registry {
             match compiled {
                 Ok(compiled_pack) => {
                     self.pack_warnings.extend(compiled_pack.warning_lines(pack));
-                    self.evaluated_policies.extend(compiled_pack.custom_procedure_policies());
                     for (procedure, policy) in compiled_pack.procedures.iter().cloned() {
                         procedures.insert(procedure.name.clone(), (procedure, Origin::Pack, policy));
                     }
@@ -914,6 +911,7 @@ impl Registry {
             .iter()
             .cloned()
             .chain(missing)
+            .chain(self.call_warnings())
             .chain(tollgate_procedures::sql::view_warnings(&self.catalog))
             .collect()
     }

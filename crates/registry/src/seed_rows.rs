@@ -178,7 +178,7 @@ impl Writer<'_, '_> {
             // Prevent the procedure from writing to a single copy of a replicated table.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
-            let mut tx = tx.with_policy(registered.and_then(|registered| registered.rule_evaluator()));
+            let mut tx = tx.with_policies(registered.map_or(&[], |registered| &registered.callees));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
             if let Some(scope) = scope {
                 store.guard(scope);

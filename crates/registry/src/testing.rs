@@ -406,13 +406,12 @@ impl Database {
                 Code::Single(code) => {
                     let home = held.position(home).expect("the home partition is held");
                     let tx = Tx::new(stores[home], &registered.tables, now_us, seed);
-                    code(&mut tx.with_policy(registered.rule_evaluator()), parameters, &mut results)
+                    code(&mut tx.with_policies(&registered.callees), parameters, &mut results)
                 }
                 Code::Multi(code) => {
                     let stores = stores.iter_mut().map(|store| &mut **store).collect();
-                    let mut tx =
-                        MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed).holding(held);
-                    code(&mut tx, parameters, &mut results)
+                    let tx = MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed).holding(held);
+                    code(&mut tx.with_policies(&registered.callees), parameters, &mut results)
                 }
             }?;
 

@@ -204,7 +204,7 @@ impl SystemUnderTest {
         self.now_us += 1;
         let mark = self.store.mark();
         let tx = Tx::new(&mut self.store, &registered.tables, self.now_us, 7);
-        let mut tx = tx.with_policy(registered.rule_evaluator());
+        let mut tx = tx.with_policies(&registered.callees);
         if let Err(abort) = code(&mut tx, &bytes, &mut Results::new(&mut reply)) {
             self.store.rollback_to(mark);
             return Err(abort.to_string());

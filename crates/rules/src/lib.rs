@@ -6,7 +6,7 @@
 //! - [`model_store`]: the files of machine learning models, by content hash.
 //! - [`formats`]: decoding of events and encoding of responses.
 //! - [`runtime`]: evaluation of an event, and the transaction that commits the decision.
-//! - [`event_reader`]: access to the events of custom procedures.
+//! - [`event_reader`]: domain-specific descriptions of events.
 //! - [`masking`]: the outputs that derive from personal data, and their removal from responses.
 //! - [`mod@compile`]: the compiler from pack files to policies.
 //! - [`deploy`]: deployment checks and history.

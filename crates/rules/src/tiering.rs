@@ -29,7 +29,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     tables.extend((0..).zip(&catalog.tables).filter_map(|(id, table)| table.derived_from().and(Some(id))));
 
     // Calls are scheduled more cheaply while nothing is on disk, so system tables never move on their own.
-    if tables.is_empty() && policies.iter().all(|policy| policy.trigger.is_custom_procedure) {
+    if tables.is_empty() && policies.iter().all(|policy| policy.event.is_in_memory) {
         return tables;
     }
 
@@ -42,14 +42,14 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     tables
 }
 
-/// Returns the tables that grow with the events of a policy. A custom procedure manages its own tables, which
-/// move only if they are declared `TIERED`.
-pub fn tables_of(policy: &Policy) -> BTreeSet<TableId> {
-    let mut tables = BTreeSet::new();
-    if policy.trigger.is_custom_procedure {
-        return tables;
-    }
+/// Returns the tables that a policy moves to disk.
+fn tables_of(policy: &Policy) -> BTreeSet<TableId> {
+    if policy.event.is_in_memory { BTreeSet::new() } else { growing_tables(policy) }
+}
 
+/// Returns the tables that grow with the events of a policy.
+pub fn growing_tables(policy: &Policy) -> BTreeSet<TableId> {
+    let mut tables = BTreeSet::new();
     if policy.stores_decisions() {
         tables.insert(policy.event.table);
     }

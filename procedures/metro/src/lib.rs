@@ -38,7 +38,7 @@ pub fn registry_with(additional: impl IntoIterator<Item = Procedure>) -> Registr
     registry
         .and_then(|registry| registry.pack(&pack()))
         .expect("the metro schema, procedures and rules must be valid")
-        .event_reader("ValidateEntry", &tap_reader::TapReader)
+        .event_reader("card_events", &tap_reader::TapReader)
 }
 
 /// Returns the `transit` pack of fraud rules, which can be redeployed at run time.
@@ -53,6 +53,7 @@ pub fn pack() -> PackDef {
 fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
+            .calling([validate_entry::POLICY])
             .bounded()
             .touching(["cards", "card_events"]),
         Procedure::single("ProcessExit", TAP, process_exit::process_exit).bounded().touching(["card_events"]),

@@ -39,6 +39,9 @@ pub(crate) fn process_exit(
             amount: event.amount(),
             accept: ACCEPTED,
             ride: event.ride(),
+            is_fraud: event.is_fraud(),
+            tollgate_arrival: event.tollgate_arrival(),
+            tollgate_result: event.tollgate_result(),
         });
 
     tx.card_events().insert(CardEvents {
@@ -48,7 +51,7 @@ pub(crate) fn process_exit(
         activity_code: EXIT,
         amount: 0,
         accept: ACCEPTED,
-        ride: 0,
+        ..CardEvents::default()
     })?;
 
     // A negative `ride` is already paired. Zero marks an entry that was bulk-loaded without validation.

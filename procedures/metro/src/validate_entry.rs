@@ -5,12 +5,11 @@ use crate::{
     recharge_card::alert,
     tap::{self, ACCEPTED, ENTRY, FRAUD, REJECTED, TapResponse},
 };
-use tollgate_procedures::{
-    abort::Abort,
-    transaction::{Decision, Outcome, SCORE_MAX, Tx},
-};
-use tollgate_schema::value::Value;
+use tollgate_procedures::{abort::Abort, transaction::Tx};
 use tollgate_storage::{RowId, typed::Access};
+
+/// The policy with the fraud rules. It writes each entry's row.
+pub(crate) const POLICY: &str = "transit.entry_fraud";
 
 pub(crate) const PAY_PER_RIDE: i8 = 0;
 
@@ -24,18 +23,21 @@ pub(crate) enum Check {
     Validity = 4,
 }
 
-struct Entry {
-    card_id: i32,
-    at_us: i64,
-    at_ms: i64,
-    station_id: i16,
+impl Check {
+    fn reason(self) -> &'static str {
+        match self {
+            Check::Known => "The card was unknown",
+            Check::Enabled => "The card was disabled",
+            Check::Balance => "The balance was less than the fare",
+            Check::Validity => "The card had expired",
+        }
+    }
 }
 
 /// Evaluates an entry tap and records it regardless of the outcome. Aborts if the station is unknown.
 ///
 /// `date_time_ms` is in milliseconds since the Unix epoch. The last two parameters exist for compatibility
-/// with the VoltDB example: `activity_code` is ignored, and `amount` is only passed to the rules and the
-/// fraud stream.
+/// with the VoltDB example: `activity_code` is ignored, and `amount` is only passed to the fraud stream.
 pub(crate) fn validate_entry(
     tx: &mut Tx<'_>,
     card_id: i32,
@@ -49,11 +51,16 @@ pub(crate) fn validate_entry(
         return Err(tap::unknown_station(station_id));
     };
     let fare = i32::from(tx.read().stations().peek(station).fare());
-    let station_id = station_id as i16;
-    let tap = Entry { card_id, at_us: tap::event_time_us(date_time_ms)?, at_ms: date_time_ms, station_id };
+    let tap = CardEvents {
+        card_id,
+        date_time: tap::event_time_us(date_time_ms)?,
+        station_id: station_id as i16,
+        activity_code: ENTRY,
+        ..CardEvents::default()
+    };
 
     let Some(row) = tx.cards().find(card_id) else {
-        return reject(tx, &tap, Check::Known, TapResponse::CardInvalid);
+        return reject(tx, tap, Check::Known, TapResponse::CardInvalid);
     };
     let read = tx.read();
     let card = read.cards().peek(row);
@@ -63,19 +70,15 @@ pub(crate) fn validate_entry(
     let rides = card.accepted_entries();
 
     if card.enabled() == 0 {
-        return reject(tx, &tap, Check::Enabled, TapResponse::CardDisabled);
+        return reject(tx, tap, Check::Enabled, TapResponse::CardDisabled);
     }
     if card_type == PAY_PER_RIDE {
         if balance < fare {
             alert_insufficient_balance(tx, &tap, row)?;
-            return reject(tx, &tap, Check::Balance, TapResponse::InsufficientBalance(balance));
+            return reject(tx, tap, Check::Balance, TapResponse::InsufficientBalance(balance));
         }
-    } else if expires_us.is_none_or(|expires_us| expires_us <= tap.at_us) {
-        return reject(tx, &tap, Check::Validity, TapResponse::CardExpired);
-    }
-
-    if let Some(rule) = matching_fraud_rule(tx, &tap, amount)? {
-        return report_fraud(tx, &tap, rule, amount);
+    } else if expires_us.is_none_or(|expires_us| expires_us <= tap.date_time) {
+        return reject(tx, tap, Check::Validity, TapResponse::CardExpired);
     }
 
     let (charged, response) = if card_type == PAY_PER_RIDE {
@@ -85,73 +88,56 @@ pub(crate) fn validate_entry(
     };
 
     let ride = rides.checked_add(1).ok_or_else(|| Abort::user("too many rides"))?;
+    let accepted = CardEvents { amount: charged, accept: ACCEPTED, ride, ..tap };
+    if tx.decide(POLICY, accepted)?.outcome.is_declined() {
+        return report_fraud(tx, accepted, date_time_ms, amount);
+    }
+
     tx.cards().update_at(row, |card| {
         card.set_balance(balance - charged);
         card.set_accepted_entries(ride);
     })?;
 
-    record(tx, &tap, charged, ACCEPTED, ride)?;
-    tx.decided(Outcome::Accept);
     Ok(response)
 }
 
-/// Returns the index of the rule that flags the tap as fraud. Always `None` without the `transit` pack.
-fn matching_fraud_rule(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> {
-    let Some(policy) = tx.policy() else { return Ok(None) };
-    let event = [
-        Value::Integer(tap.card_id),
-        Value::Timestamp(tap.at_us),
-        Value::SmallInt(tap.station_id),
-        Value::TinyInt(ENTRY),
-        Value::Integer(amount),
-        Value::Null,
-    ];
-
-    let hit = policy.first_hit(tx, &event, tap.at_us)?;
-    Ok(hit.filter(|hit| matches!(hit.outcome, Outcome::Block | Outcome::Reject)).map(|hit| hit.rule))
-}
-
-/// Stores the tap. `ride` is the ride number if accepted, the failed [`Check`] if rejected, and otherwise 0.
-fn record(tx: &mut Tx<'_>, tap: &Entry, amount: i32, accept: i8, ride: i32) -> Result<(), Abort> {
-    Ok(tx.card_events().insert(CardEvents {
-        card_id: tap.card_id,
-        date_time: tap.at_us,
-        station_id: tap.station_id,
-        activity_code: ENTRY,
-        amount,
-        accept,
-        ride,
-    })?)
-}
-
-fn reject(tx: &mut Tx<'_>, tap: &Entry, failed: Check, response: TapResponse) -> Result<TapResponse, Abort> {
-    record(tx, tap, 0, REJECTED, failed as i32)?;
-    tx.decided(Outcome::Reject);
+fn reject(
+    tx: &mut Tx<'_>,
+    tap: CardEvents,
+    failed: Check,
+    response: TapResponse,
+) -> Result<TapResponse, Abort> {
+    tx.refuse(POLICY, CardEvents { accept: REJECTED, ride: failed as i32, ..tap }, failed.reason())?;
     Ok(response)
 }
 
-fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Result<TapResponse, Abort> {
-    record(tx, tap, 0, FRAUD, 0)?;
-    let trans_id = format!("{}_{}", tap.card_id, tap.at_ms);
+fn report_fraud(
+    tx: &mut Tx<'_>,
+    tap: CardEvents,
+    date_time_ms: i64,
+    amount: i32,
+) -> Result<TapResponse, Abort> {
+    // The policy marks the row itself, unless it was deployed without `[event.declined]`.
+    let unmarked = tap.at(tx.now_us());
+    let newest = tx.card_events().history(tap.card_id).find(|row| row.date_time() <= tap.date_time);
+    if newest.is_some_and(|row| row.accept() != FRAUD) && tx.card_events().delete(unmarked)? {
+        tx.card_events().insert(CardEvents { amount: 0, accept: FRAUD, ..unmarked })?;
+    }
+
+    let trans_id = format!("{}_{date_time_ms}", tap.card_id);
     tx.fraud().append(Fraud {
         trans_id: &trans_id,
         card_id: tap.card_id,
-        date_time: tap.at_us,
+        date_time: tap.date_time,
         station: i32::from(tap.station_id),
         activity_type: ENTRY,
         amt: amount,
     })?;
 
-    tx.decided(Decision {
-        outcome: Outcome::Block,
-        score: SCORE_MAX,
-        hits: 1_u32.checked_shl(rule as u32).unwrap_or(0),
-    });
-
     Ok(TapResponse::Fraudulent)
 }
 
-fn alert_insufficient_balance(tx: &mut Tx<'_>, tap: &Entry, row: RowId) -> Result<(), Abort> {
+fn alert_insufficient_balance(tx: &mut Tx<'_>, tap: &CardEvents, row: RowId) -> Result<(), Abort> {
     let read = tx.read();
     let card = read.cards().at(row);
     if card.notify() == 0 {

@@ -2,8 +2,11 @@
 
 use super::{Body, Cause, Diagnostic, Exception, arguments::is_text_call, reply::Reply};
 use crate::{
-    Abort, Kind, MultiTx, Results, Tx, callee::DUPLICATE_EVENT, partitions::restart_with, sql,
-    transaction::Decision,
+    Abort, Kind, MultiTx, Results,
+    callee::{DUPLICATE_EVENT, EventRef, Uncounted},
+    partitions::restart_with,
+    sql,
+    transaction::{AnyTx, Decision},
 };
 use smallvec::SmallVec;
 use tollgate_plpgsql::Host;
@@ -11,7 +14,7 @@ use tollgate_sql::{
     Datum, PartitionScope,
     embedded::{Prepared, Variables},
 };
-use tollgate_storage::{DeliveryError, Savepoint, Store, WriteError, deliver_copies, typed::Access};
+use tollgate_storage::{DeliveryError, Savepoint, WriteError, deliver_copies, typed::Access};
 
 const POLICY_CALLS_MAX: usize = 1_000;
 
@@ -20,32 +23,14 @@ const HELD_PARTITIONS_MAX: usize = 4;
 
 type Result<T> = std::result::Result<T, Box<Exception>>;
 
-pub(super) enum Transaction<'t, 'a> {
-    Single(&'t mut Tx<'a>),
-    Multi(&'t mut MultiTx<'a>),
-}
-
-impl Transaction<'_, '_> {
-    fn for_each_store(&mut self, mut visit: impl FnMut(&mut Store)) {
-        match self {
-            Transaction::Single(tx) => visit(tx.store_mut()),
-            Transaction::Multi(tx) => {
-                for store in tx.held_stores() {
-                    visit(store);
-                }
-            }
-        }
-    }
-}
-
 /// The state of one call.
 struct Call<'t, 'a, 'r> {
     body: &'t Body,
-    tx: Transaction<'t, 'a>,
+    tx: AnyTx<'t, 'a>,
     results: &'t mut Results<'r>,
     reply: Reply,
     policy_calls: usize,
-    on_success: Vec<Box<dyn FnOnce()>>,
+    uncounted: Vec<Uncounted<'t>>,
     /// A policy's failure that is not a SQL error, and is returned unchanged.
     abort: Option<Abort>,
 }
@@ -53,13 +38,13 @@ struct Call<'t, 'a, 'r> {
 impl Body {
     pub(super) fn run(
         &self,
-        mut tx: Transaction<'_, '_>,
+        mut tx: AnyTx<'_, '_>,
         arguments: &[u8],
         results: &mut Results<'_>,
     ) -> std::result::Result<(), Abort> {
         let context = match &mut tx {
-            Transaction::Single(tx) => sql::CallContext::single(tx),
-            Transaction::Multi(tx) => sql::CallContext::multi(tx),
+            AnyTx::Single(tx) => sql::CallContext::single(tx),
+            AnyTx::Multi(tx) => sql::CallContext::multi(tx),
         };
 
         let mut watch = context.watch();
@@ -69,14 +54,14 @@ impl Body {
 
         let reply = Reply::new(is_text_call(arguments));
         let mut call =
-            Call { body: self, tx, results, reply, policy_calls: 0, on_success: Vec::new(), abort: None };
+            Call { body: self, tx, results, reply, policy_calls: 0, uncounted: Vec::new(), abort: None };
         if let Err(mut exception) = self.program.run(&mut variables, omitted, &mut call) {
             exception.notices = call.reply.notices;
             return Err(call.abort.unwrap_or(Abort::Exception(exception)));
         }
 
-        for update in call.on_success {
-            update();
+        for decision in &call.uncounted {
+            decision.callee.count(decision);
         }
 
         call.reply.finish(call.results);
@@ -101,7 +86,7 @@ impl Host for Call<'_, '_, '_> {
         cells: &mut Vec<Datum>,
     ) -> Result<u64> {
         let count = match &mut self.tx {
-            Transaction::Single(tx) => {
+            AnyTx::Single(tx) => {
                 if self.body.kind == Kind::Directed
                     && let Some((ring, local)) = tx.store().placement()
                     && variables
@@ -114,7 +99,7 @@ impl Host for Call<'_, '_, '_> {
 
                 variables.run(prepared, (&mut [tx.store_mut()], None), rows_max, cells)
             }
-            Transaction::Multi(tx) => {
+            AnyTx::Multi(tx) => {
                 tx.checkpoint().check_canceled();
                 let ring = tx.ring();
                 let held = tx.held();
@@ -139,7 +124,7 @@ impl Host for Call<'_, '_, '_> {
     }
 
     fn call(&mut self, routine: usize, arguments: &[Datum]) -> Result<Vec<Datum>> {
-        let Transaction::Multi(tx) = &mut self.tx else { unreachable!("a policy call needs `Kind::Multi`") };
+        let AnyTx::Multi(tx) = &mut self.tx else { unreachable!("a policy call needs `Kind::Multi`") };
         self.policy_calls += 1;
         if self.policy_calls > POLICY_CALLS_MAX {
             let message = format!("a procedure can make at most {POLICY_CALLS_MAX} policy calls");
@@ -159,7 +144,8 @@ impl Host for Call<'_, '_, '_> {
             })?);
         }
 
-        let result = callee.call(tx, &values).map_err(|abort| match abort {
+        let called = callee.call(AnyTx::Multi(tx), EventRef::Fields(&values), None);
+        let (decision, uncounted) = called.map_err(|abort| match abort {
             Abort::Write(error) => write_error(error, tx),
             Abort::Row(text) => Exception::new(Cause::Constraint, "23000", text),
             Abort::Coded { code: DUPLICATE_EVENT, message } => {
@@ -170,9 +156,12 @@ impl Host for Call<'_, '_, '_> {
             other => Exception::new(Cause::Fatal, "XX000", self.abort.insert(other).to_string()),
         })?;
 
-        self.on_success.push(result.on_success);
-        Ok(result
-            .row
+        // The hit mask refers to the policy's rules, which the procedure does not have.
+        tx.decision.hits = 0;
+        self.uncounted.push(uncounted);
+
+        Ok(decision
+            .response
             .iter()
             .zip(callee.columns())
             .map(|(value, (_, column_type))| Datum::from_column(value, *column_type))
@@ -189,9 +178,8 @@ impl Host for Call<'_, '_, '_> {
     }
 
     fn savepoint(&mut self) -> Result<Self::Savepoint> {
-        let mut marks = SmallVec::new();
         let mut decision = Decision::default();
-        if let Transaction::Multi(tx) = &mut self.tx
+        if let AnyTx::Multi(tx) = &mut self.tx
             && !self.body.callees.is_empty()
         {
             // A policy call delivers the pending changes to entity copies. Those of earlier writes would be
@@ -203,15 +191,17 @@ impl Host for Call<'_, '_, '_> {
             decision = tx.decision;
         }
 
-        self.tx.for_each_store(|store| marks.push(store.mark()));
-        Ok((marks, self.on_success.len(), decision))
+        let marks = self.tx.held_stores().iter().map(|store| store.mark()).collect();
+        Ok((marks, self.uncounted.len(), decision))
     }
 
     fn roll_back(&mut self, (marks, calls, decision): Self::Savepoint) {
-        let mut marks = marks.into_iter();
-        self.tx.for_each_store(|store| store.rollback_to(marks.next().expect("each store has a savepoint")));
-        self.on_success.truncate(calls);
-        if let Transaction::Multi(tx) = &mut self.tx {
+        for (store, mark) in self.tx.held_stores().iter_mut().zip(marks) {
+            store.rollback_to(mark);
+        }
+
+        self.uncounted.truncate(calls);
+        if let AnyTx::Multi(tx) = &mut self.tx {
             tx.decision = decision;
         }
     }

@@ -12,13 +12,13 @@ pub use reply::decode_reply;
 pub use tollgate_plpgsql::{Cause, Diagnostic, Exception, Signature, SqlParameter};
 pub use tollgate_schema::plpgsql::ParameterMode;
 
+use crate::transaction::AnyTx;
 use crate::{
     Kind, Procedure,
     callee::{Callee, Resolver},
     parameter::Parameter,
     procedure::{Code, is_key_type},
 };
-use host::Transaction;
 use std::sync::Arc;
 use tollgate_plpgsql::{Program, Routine};
 use tollgate_schema::{
@@ -80,10 +80,8 @@ pub(crate) fn compile(
         .collect();
     let body = Body { name: name.clone(), program, kind, callees, shapes };
     let code = match kind {
-        Kind::Multi => {
-            Code::Multi(Box::new(move |tx, bytes, out| body.run(Transaction::Multi(tx), bytes, out)))
-        }
-        _ => Code::Single(Box::new(move |tx, bytes, out| body.run(Transaction::Single(tx), bytes, out))),
+        Kind::Multi => Code::Multi(Box::new(move |tx, bytes, out| body.run(AnyTx::Multi(tx), bytes, out))),
+        _ => Code::Single(Box::new(move |tx, bytes, out| body.run(AnyTx::Single(tx), bytes, out))),
     };
 
     let mut procedure = Procedure::new(name, parameters.collect(), kind, code);

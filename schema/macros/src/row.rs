@@ -215,6 +215,7 @@ impl<'a> Table<'a> {
 
         let encode = self.encode();
         let at = self.at();
+        let resolved = if self.has_default_now() { quote!(self.at(_now_us)) } else { quote!(self) };
         quote! {
             #[doc = #doc]
             #[derive(Clone, Copy, Debug, PartialEq)]
@@ -233,6 +234,22 @@ impl<'a> Table<'a> {
             impl #named ::core::default::Default for #row #named {
                 fn default() -> Self {
                     #row { #(#defaults,)* }
+                }
+            }
+
+            impl __schema::typed::TableRow for #row #unnamed {
+                #[inline]
+                fn with_image<R>(
+                    self,
+                    tables: &[__schema::catalog::TableId],
+                    _now_us: i64,
+                    consume: impl ::core::ops::FnOnce(
+                        __schema::catalog::TableId,
+                        __schema::row::RowRef<'_>,
+                    ) -> R,
+                ) -> ::core::result::Result<R, __schema::store::WriteError> {
+                    let image = #resolved.image(tables)?;
+                    ::core::result::Result::Ok(consume(tables[#id as usize], image.row()))
                 }
             }
 

@@ -52,6 +52,7 @@ export function RuleResults({ decision, compact }) {
   const unknown = rulesOf(decision).filter((rule) => rule.hit === null);
   const notices = [
     decision.unexplained && `Rule details are no longer available: ${decision.unexplained}.`,
+    decision.judged_again && REEVALUATED,
     decision.judged_otherwise && "The active rules give a different result for this event, as shown below.",
     muted.length > 0 && `Ignored (suppressed or demoted): ${muted.join(", ")}.`,
     ...remarks,
@@ -66,7 +67,6 @@ export function RuleResults({ decision, compact }) {
       "Matched rules",
       matched,
       html`<ol>${matched.map((rule) => h(MatchedRule, { rule, decision, heading }))}</ol>`,
-      decision.judged_again && html`<p class="muted small">${REEVALUATED}</p>`,
     ),
     section("Not evaluated (missing data)", unknown, h(RuleList, { rules: unknown, decision })),
     section(

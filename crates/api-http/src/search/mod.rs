@@ -60,7 +60,7 @@ struct DecisionPage {
     next_cursor: Option<String>,
     /// The time back to which the search has come, or null if it is complete.
     searched_to: Option<String>,
-    /// Descriptions of the entities that could not be searched.
+    /// Descriptions of the entities and decisions that could not be searched.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -81,13 +81,14 @@ async fn list_decisions(
 ) -> Result<Json<DecisionPage>> {
     budget::offload_handler().await;
     let as_of = iso(clock::wall_us());
-    let (mut filter, warnings) = filter.resolve(&context, &caller)?;
+    let (mut filter, mut warnings) = filter.resolve(&context, &caller)?;
 
     let parse =
         |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
     let cursor = page.cursor.as_deref().map(parse).transpose()?;
     filter.from_us = filter.from_us.max(page.after.map_or(i64::MIN, |after_us| after_us.saturating_add(1)));
     let mut search = Search::new(context, filter, cursor);
+    warnings.extend(search.warnings());
     let hits = search.next_page(page.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX)).await?;
 
     // Partitions are read at different times. After its read, a partition can still make decisions that are

@@ -19,7 +19,7 @@ use tollgate_casework::{
 };
 use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn, security::Caller};
 use tollgate_registry::{Registry, privileges::Permission};
-use tollgate_rules::{PolicyName, runtime::stored_decision::StoredDecision};
+use tollgate_rules::{Policy, PolicyName, runtime::stored_decision::StoredDecision};
 use tollgate_schema::mask::STARS;
 
 /// The work for which one call holds a partition, in decisions read.
@@ -31,7 +31,7 @@ const PAGE_WORK: u32 = 200_000;
 pub(super) struct Search {
     context: Arc<HttpContext>,
     filter: Filter,
-    /// Each partition, once for its stored decisions and once for each custom procedure.
+    /// Each partition, once for its stored decisions and once for each policy with unflagged ones.
     sources: Vec<(u16, Option<PolicyName>)>,
     merge: Merge,
     /// The earliest time at which a partition was read.
@@ -42,11 +42,28 @@ impl Search {
     pub(super) fn new(context: Arc<HttpContext>, filter: Filter, cursor: Option<Position>) -> Search {
         let registry = context.router.registry();
         let partitions = context.router.ring().partitions();
-        let custom = selected(&registry, &filter).filter(|policy| policy.trigger.is_custom_procedure);
-        let kinds = custom.map(|policy| Some(PolicyName::from(&**policy))).chain([None]);
+        let unflagged = selected(&registry, &filter).filter(|policy| filter.includes_unflagged(policy));
+        let kinds = unflagged.map(|policy| Some(PolicyName::from(&**policy))).chain([None]);
         let sources: Vec<_> =
             kinds.flat_map(|kind| (0..partitions).map(move |id| (id, kind.clone()))).collect();
         Search { context, filter, merge: Merge::new(sources.len(), cursor), sources, read_us: i64::MAX }
+    }
+
+    /// Returns a warning for each policy whose unflagged decisions the search cannot find.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let registry = self.context.router.registry();
+        let skipped = selected(&registry, &self.filter).filter(|policy| {
+            self.filter.includes_unflagged(policy)
+                && !self.filter.can_search_unflagged(policy, registry.catalog())
+        });
+
+        let warning = |policy: &Arc<Policy>| {
+            format!(
+                "{} stores only flagged decisions; to find the others, filter by an indexed entity",
+                policy.id.full_name
+            )
+        };
+        skipped.map(warning).collect()
     }
 
     /// Returns the position at which the search continues, or `None` if it is complete.
@@ -134,19 +151,11 @@ impl Search {
 fn summarize(registry: &Registry, caller: &Caller, hit: Hit) -> Result<DecisionSummary> {
     let decision = StoredDecision::read(&hit.decision).map_err(ApiError::internal)?;
     let policy = registry.policies().get(&decision.pack, &decision.policy);
-    let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
+    let policy = policy.filter(|policy| policy.stores_decisions());
     let mut summary = explanation::summary(&hit.position.id, &decision, policy);
 
-    match hit.event_id {
-        Some(id) => {
-            summary.decision.id = id;
-            summary.what = hit.description;
-        }
-        None => {
-            summary.grounds = policy.and_then(|policy| explanation::effective_reasons_for(policy, &decision))
-        }
-    }
-
+    summary.what = hit.description;
+    summary.grounds = policy.and_then(|policy| explanation::effective_reasons_for(policy, &decision));
     summary.label = hit.label;
     summary.is_fraud = hit.is_fraud;
     if summary.label.is_some()

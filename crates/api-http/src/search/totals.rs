@@ -2,7 +2,7 @@
 
 use super::{
     pages::Search,
-    parameters::{FilterParams, is_personal, require, selected},
+    parameters::{FilterParams, is_personal, require},
 };
 use crate::{
     AppState, HttpContext,
@@ -149,9 +149,7 @@ async fn count_decisions(
     let (query, by_policy) = groups.query(filter, now_us)?;
 
     let registry = context.router.registry();
-    let is_custom = query.filter.policy.is_some()
-        && selected(&registry, &query.filter).any(|policy| policy.trigger.is_custom_procedure);
-    let cells = if query.filter.has_totals() && !is_custom {
+    let cells = if query.filter.has_totals() {
         read_stored(&context, &query, now_us, &mut warnings).await?
     } else {
         count_matches(&context, &query, &mut warnings).await?
@@ -280,6 +278,8 @@ async fn count_matches(
     warnings: &mut Vec<String>,
 ) -> Result<Cells> {
     let mut search = Search::new(context.clone(), query.filter.clone(), None);
+    warnings.extend(search.warnings());
+
     let mut sum = Cells::default();
     for _ in 0..PAGES_MAX {
         let hits = search.next_page(DECISIONS_MAX).await?;

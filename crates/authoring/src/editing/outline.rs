@@ -25,8 +25,6 @@ pub struct PolicyOutline {
     pub scoring: bool,
     /// Whether the policy runs on a schedule instead of deciding events.
     pub scheduled: bool,
-    /// Whether a custom procedure calls the policy, in which case its rules have no precedence.
-    pub custom_procedure: bool,
     /// The action of each score level, by its lowest score.
     pub levels: BTreeMap<String, String>,
     /// The rules in evaluation order, including disabled ones.
@@ -146,7 +144,6 @@ pub fn policies(
             file: source.file.to_string(),
             scoring: source.document.contains_key("score"),
             scheduled: source.document.contains_key("every"),
-            custom_procedure: source.document.contains_key("asked_by"),
             levels: source.sections("level").filter_map(level).collect(),
             rules,
             scope: policy.map(|policy| scope(&source, policy, catalog)),

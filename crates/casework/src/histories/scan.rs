@@ -1,6 +1,6 @@
 //! Bounded reads of an entity's events in one partition, with or without an index.
 
-use super::{Events, PastEvent, action_of, outcome_bits};
+use super::{Events, PastEvent, outcome_bits};
 use crate::{
     decisions::{BY_TIME, DECISIONS_MAX},
     entities::totals::{EntityTotals, EventFacts},
@@ -293,7 +293,7 @@ impl Events<'_> {
             (!label.is_null()).then(|| label.to_text(table.columns[column].column_type))
         });
 
-        // An event that a custom procedure did not decide, such as a top-up, is not a payment.
+        // A row that a procedure wrote without a decision, such as a top-up, is not a payment.
         let has_amount = call.has_amounts && (self.reader.is_none() || outcome != Outcome::None);
         let money = if has_amount { event.money } else { None };
         let amount = match money.map(|money| convert(&value(money), Type::Float)) {
@@ -308,15 +308,11 @@ impl Events<'_> {
 
     /// Returns the action and outcome of an event. The action is empty if the event was not decided.
     pub(super) fn action(&self, row: RowRef<'_>) -> (String, Outcome) {
-        if let Some(outcome) = self.reader.map(|reader| reader.outcome(row)) {
-            return (action_of(outcome).to_string(), outcome);
-        }
-
         let action = self.column(row, ColumnSource::Output(OutputField::Action));
         let action = action.map(|action| action.to_string()).unwrap_or_default();
         match self.policy.logic.outcome(&action) {
             // The table has no action column, or another policy or version made the decision.
-            Outcome::None => match self.stored_decision(row).ok().flatten() {
+            Outcome::None => match self.decision(row).ok().flatten() {
                 Some((_, decision)) => (decision.evaluation.action.to_string(), decision.evaluation.outcome),
                 None => (action, Outcome::None),
             },

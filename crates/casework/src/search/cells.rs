@@ -3,14 +3,14 @@
 use super::{partition::Entry, varint};
 use rustc_hash::FxHashMap;
 use std::borrow::Cow;
-use tollgate_procedures::{abort::Abort, transaction::Outcome};
-use tollgate_rules::model::{Currency, currency_code};
+use tollgate_procedures::{abort::Abort, builtin::tables::TollgateTalliesRef, transaction::Outcome};
+use tollgate_rules::model::{Currency, currency_code, scaled_amount};
 use tollgate_schema::value::Value;
+
+pub use tollgate_rules::model::AMOUNT_SCALE;
 
 /// The resolution of totals.
 pub const MINUTE_US: i64 = 60_000_000;
-/// The value of [`Cell::amount`] for an amount of 1, as in a DECIMAL.
-pub const AMOUNT_SCALE: i128 = 1_000_000_000_000;
 const VERSION: u8 = 1;
 const LABEL_STATES: [Option<bool>; 3] = [None, Some(false), Some(true)];
 
@@ -158,8 +158,10 @@ impl Cells {
         }
 
         let value = |position: usize| outline.value(event?, position)?.to_value();
-        let amount =
-            event.and_then(|event| value(event.money?)).map_or(0, scaled).saturating_mul(count.into());
+        let amount = event
+            .and_then(|event| value(event.money?))
+            .map_or(0, |amount| scaled_amount(&amount))
+            .saturating_mul(count.into());
         let currency = match event.and_then(|event| event.currency.as_ref()) {
             Some(Currency::Fixed(code)) => Cow::from(code),
             Some(Currency::Column(position)) => currency_code(&value(*position).unwrap_or(Value::Null)),
@@ -264,14 +266,28 @@ pub(super) fn stored_name(policy: &str) -> &str {
     &policy[..policy.floor_char_boundary(256)]
 }
 
-fn scaled(amount: Value) -> i128 {
-    match amount {
-        Value::Decimal(decimal) => decimal.0,
-        // Eight decimal places keep binary rounding errors out of the sums. An amount beyond the range of
-        // DECIMAL counts as zero, because it would saturate them.
-        Value::Float(float) if float.abs() < 1e26 => ((float * 1e8).round() as i128).saturating_mul(10_000),
-        other => i128::from(other.as_integer().unwrap_or(0)) * AMOUNT_SCALE,
-    }
+/// Returns the cells of a tally, which counts decisions that are not stored.
+pub fn of_tally(tally: TollgateTalliesRef<'_>) -> impl Iterator<Item = Cell<'_>> {
+    let decisions = Cell {
+        start_us: tally.at(),
+        policy: tally.policy(),
+        action: tally.action(),
+        outcome: Outcome::ALL.get(tally.outcome() as usize).copied().unwrap_or_default(),
+        currency: tally.currency(),
+        is_fraud: None,
+        measure: Measure::Decisions,
+        name: "",
+        count: tally.decisions(),
+        amount: tally.amount().0,
+    };
+
+    let fields = tally.missing().lines().map(|field| (Measure::MissingField, field));
+    let any = (!tally.missing().is_empty()).then_some((Measure::MissingAny, ""));
+    let shadowed = (tally.is_shadowed() == 1).then_some((Measure::Shadowed, ""));
+    let others = fields.chain(any).chain(shadowed);
+    others
+        .map(move |(measure, name)| Cell { measure, name, currency: "", amount: 0, ..decisions })
+        .chain([decisions])
 }
 
 /// Rounds a time down to a multiple of `width_us`.

@@ -1,26 +1,61 @@
-//! Searches the events of a custom procedure, which stores no decisions. The time axis is the event time.
+//! Searches the decisions that are recorded in event rows instead of being stored. The time axis is the event
+//! time.
 
 use super::{
+    filter::Filter,
     merge::{Hit, Matches, Position, Probe},
     partition::LOOKUP_WORK,
 };
-use crate::histories::{Events, action_of};
-use std::collections::BinaryHeap;
+use crate::histories::{Events, outcome_bits};
+use std::{collections::BinaryHeap, ops::Bound};
 use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::Outcome};
 use tollgate_rules::{
-    event_reader::EventReader,
-    model::{ColumnSource, PolicyName, decision_id},
-    runtime::stored_decision::{DecisionHeader, DecisionOutline},
+    model::{ColumnSource, Policy, PolicyName, decision_id},
+    runtime::{
+        stored_decision::{DecisionHeader, DecisionOutline},
+        unflagged::EventRows,
+    },
 };
-use tollgate_schema::{row::RowRef, value::Value};
-use tollgate_storage::Timeline;
+use tollgate_schema::{catalog::Catalog, record::column_value, row::RowRef, types::Type, value::Value};
+use tollgate_storage::{Timeline, dynamic};
 
 system_call! {
-    /// Returns the next matches among a partition's events of a custom procedure.
+    /// Returns the next matches among a partition's unflagged decisions of a policy.
     EventSearch("@SearchEvents") -> Matches {
         policy: PolicyName,
         probe: Probe,
     }
+}
+
+impl Filter {
+    /// Returns whether the filter can match unflagged decisions of a policy, which have no rules or labels.
+    pub fn includes_unflagged(&self, policy: &Policy) -> bool {
+        policy.event.result_columns.is_some()
+            && self.outcomes & outcome_bits([Outcome::Accept, Outcome::Reject]) != 0
+            && self.rule.is_none()
+            && self.label_states().is_some_and(|states| states.contains(&None))
+    }
+
+    /// Returns whether an index leads to the unflagged decisions that match.
+    pub fn can_search_unflagged(&self, policy: &Policy, catalog: &Catalog) -> bool {
+        let keys = self.entity.as_ref().map(|entity| entity.keys(policy));
+        match keys.as_deref() {
+            Some([]) => true,
+            Some([(entity, _)]) if policy.event_path(catalog, *entity).is_some() => true,
+            _ => time_index(policy, catalog).is_some(),
+        }
+    }
+}
+
+/// Returns an index on a column with few values and the event time, which yields all events in time order.
+fn time_index(policy: &Policy, catalog: &Catalog) -> Option<usize> {
+    let event = &policy.event;
+    let table = catalog.table(event.table);
+    table.indexes.iter().position(|index| {
+        matches!(table.columns[index.columns[0]].column_type, Type::TinyInt | Type::SmallInt)
+            && !table.columns[index.columns[0]].nullable
+            && index.columns.get(1) == event.column_of(event.time).as_ref()
+    })
 }
 
 pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<Matches, Abort> {
@@ -28,7 +63,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
     let times = probe.times(now_us);
     let mut found = Matches { read_us: now_us, ..Matches::default() };
     let Some(search) = Search::new(events, probe) else { return Ok(found) };
-    let (index, keys) = search.timelines()?;
+    let Some((index, keys)) = search.timelines() else { return Ok(found) };
     let stores = &[events.store];
     let policy_hash = u128::from_be_bytes(decision_id(&policy.id.full_name, ""));
 
@@ -51,20 +86,15 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
 
         for (ordinal, row) in ties.into_iter().rev().enumerate().rev() {
             // Cursors are not masked, so a position must not derive from the event's key.
-            let id = (policy_hash << 64 | (number as u128) << 32 | ordinal as u128).to_be_bytes();
+            let source = keys[number].as_integer().filter(|_| search.keys.is_none()).unwrap_or(number as i64);
+            let id = (policy_hash << 64 | u128::from(source as u32) << 32 | ordinal as u128).to_be_bytes();
             let position = Position { at_us, id, partition: probe.partition };
             if position >= probe.before {
                 continue;
             }
 
             search.check(position, row, &mut found)?;
-            if found.hits.len() >= probe.limit as usize
-                || found.work >= probe.work
-                || !events.can_reevaluate()
-            {
-                if !events.can_reevaluate() {
-                    found.work += probe.work;
-                }
+            if found.hits.len() >= probe.limit as usize || found.work >= probe.work {
                 return Ok(Matches { frontier: Some(position), ..found });
             }
         }
@@ -75,78 +105,83 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
 
 struct Search<'a> {
     events: &'a Events<'a>,
-    reader: &'a dyn EventReader,
+    rows: &'a EventRows<'a>,
     probe: &'a Probe,
-    outcomes: Vec<Outcome>,
     /// The entities and keys of the entity filter.
     keys: Option<Vec<(usize, Value)>>,
 }
 
 impl<'a> Search<'a> {
-    /// Returns `None` if no event can match. These events have no score or label, and rules only if declined.
+    /// Returns `None` if no event can match.
     fn new(events: &'a Events<'a>, probe: &'a Probe) -> Option<Search<'a>> {
-        let filter = &probe.filter;
-        let rules = &events.policy.logic.rules;
-        let mut outcomes = Outcome::ALL.to_vec();
-        outcomes.retain(|outcome| {
-            *outcome != Outcome::None && filter.allows_action(action_of(*outcome), *outcome)
-        });
-        outcomes.retain(|outcome| *outcome != Outcome::Accept || filter.rule.is_none());
-
-        let keys = filter.entity.as_ref().map(|entity| entity.keys(events.policy));
-        let can_match = !outcomes.is_empty()
+        let keys = probe.filter.entity.as_ref().map(|entity| entity.keys(events.policy));
+        let can_match = probe.filter.includes_unflagged(events.policy)
             && events.store.may_have_rows(events.policy.event.table)
-            && keys.as_ref().is_none_or(|keys| !keys.is_empty())
-            && filter.scores().is_none()
-            && filter.label_states()?.contains(&None)
-            && filter.rule.as_ref().is_none_or(|name| rules.iter().any(|rule| rule.name == *name));
+            && keys.as_ref().is_none_or(|keys| !keys.is_empty());
 
-        can_match.then_some(Search { events, reader: events.reader?, probe, outcomes, keys })
+        can_match.then_some(Search { events, rows: events.rows.as_ref()?, probe, keys })
     }
 
     /// Returns the index and the keys whose timelines contain all matches.
-    fn timelines(&self) -> Result<(Option<usize>, Vec<Value>), Abort> {
+    fn timelines(&self) -> Option<(Option<usize>, Vec<Value>)> {
         let Events { store, policy, .. } = *self.events;
         if let Some([(entity, key)]) = self.keys.as_deref()
             && let Some(path) = policy.event_path(store.catalog(), *entity)
         {
-            return Ok((path.index, vec![key.clone()]));
+            return Some((path.index, vec![key.clone()]));
         }
 
-        let (name, mut keys) = self.reader.sources(store);
-        keys.sort_by_cached_key(Value::to_string);
-        let mut indexes = store.catalog().table(policy.event.table).indexes.iter();
-        let index = indexes.position(|index| index.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
-            let policy = &policy.id.full_name;
-            Abort::user(format!(
-                "cannot search {policy} without the index {name}; create it, or filter by policy"
-            ))
-        })?;
+        let index = time_index(policy, store.catalog())?;
+        let table = store.catalog().table(policy.event.table);
+        let column = table.indexes[index].columns[0];
 
-        Ok((Some(index), keys))
+        // Skip from each value of the first column to the next, in the order of the positions' IDs.
+        let mut keys: Vec<Value> = Vec::new();
+        loop {
+            let mut last = Vec::new();
+            if let Some(key) = keys.last() {
+                dynamic::push_value(key, table.columns[column].column_type, &mut last);
+            }
+
+            let from = if keys.is_empty() { Bound::Unbounded } else { Bound::Excluded(&last[..]) };
+            let Some(row) = store.index_range(policy.event.table, index, from, Bound::Unbounded).next()
+            else {
+                keys.sort_by_key(|key| key.as_integer().map(|number| number as u32));
+                return Some((Some(index), keys));
+            };
+            keys.push(column_value(table, row, column));
+        }
     }
 
     fn check(&self, position: Position, row: RowRef<'_>, found: &mut Matches) -> Result<(), Abort> {
+        let Events { policy, store, reader, .. } = *self.events;
         let has_key = |(entity, key): &(usize, Value)| {
-            let source = ColumnSource::Value(self.events.policy.sources.entities[*entity].value);
+            let source = ColumnSource::Value(policy.sources.entities[*entity].value);
             self.events.column(row, source).as_ref() == Some(key)
         };
-        found.work += 2;
 
-        if !self.outcomes.contains(&self.reader.outcome(row))
-            || self.keys.as_ref().is_some_and(|keys| !keys.iter().any(has_key))
-        {
+        found.work += 2;
+        if self.keys.as_ref().is_some_and(|keys| !keys.iter().any(has_key)) {
             return Ok(());
         }
 
-        found.work += LOOKUP_WORK;
-        let event = self.events.recorded(self.reader, row, false);
-        if let Some(decision) = event.decision
-            && self.probe.filter.allows_outline(&DecisionOutline::new(&DecisionHeader::read(&decision)?)?)
-        {
-            let event_id = event.id;
-            let description = event.record.map(|record| record.summary);
-            found.hits.push(Hit { position, decision, label: None, is_fraud: None, event_id, description });
+        let Some(decision) = self.rows.decision(row, store)? else { return Ok(()) };
+        if decision.pack != policy.id.pack || decision.policy != policy.id.name {
+            return Ok(());
+        }
+
+        let mut bytes = Vec::new();
+        decision.write(&mut bytes);
+        if self.probe.filter.allows_outline(&DecisionOutline::new(&DecisionHeader::read(&bytes)?)?) {
+            let description = reader.map(|reader| reader.record(store, row).summary);
+            found.work += LOOKUP_WORK;
+            found.hits.push(Hit {
+                position,
+                decision: bytes.into(),
+                label: None,
+                is_fraud: None,
+                description,
+            });
         }
 
         Ok(())

@@ -69,6 +69,15 @@ pub(super) fn count(
     let applied = Vec::from_iter(queued(Partition::new(tx), before.watermark_us..rest.unwrap_or(now_us)));
     dequeue(tx, &applied)?;
 
+    let mut tallies = Vec::new();
+    for tally in Partition::new(tx).tallies() {
+        fold.cells.extend(cells::of_tally(tally));
+        tallies.push(tally.id());
+    }
+    for id in tallies {
+        tx.tollgate_tallies().delete(id)?;
+    }
+
     blocks::store(tx, &fold.blocks, block_size)?;
     totals::store_minutes(tx, &fold.cells)?;
     if let Some(last) = fold.blocks.last() {
@@ -92,6 +101,9 @@ pub(super) fn step(
     let (applied, has_more_labels) = fold.label_changes(Partition::new(tx), counted, work / WRITE_WORK)?;
     dequeue(tx, &applied)?;
     blocks::amend(tx, &fold.amendments)?;
+    for at_us in &fold.late_us {
+        keys::record_import(tx, *at_us)?;
+    }
     totals::store_minutes(tx, &fold.cells)?;
 
     let has_more_decisions = count(policies, tx, CountStep { work })?;
@@ -195,6 +207,8 @@ pub(super) struct Fold<'a> {
     blocks: Vec<Block>,
     /// The times and new terms of relabeled decisions.
     amendments: Vec<(i64, Terms)>,
+    /// The times of those among them that were stored only when they were labeled.
+    late_us: Vec<i64>,
 }
 
 impl<'a> Fold<'a> {
@@ -207,6 +221,7 @@ impl<'a> Fold<'a> {
             cells: Cells::default(),
             blocks: vec![],
             amendments: vec![],
+            late_us: vec![],
         }
     }
 
@@ -287,12 +302,14 @@ impl<'a> Fold<'a> {
             let row = row.as_ref().map(|row| DecisionRow(row.row()));
             let Some(row) = row.filter(|row| row.at() == change.at()) else { continue };
             let mut entry = partition.entry(self.policies, row)?;
-            if entry.load_label(partition.store)? == 0 {
-                continue;
+            if entry.load_label(partition.store)? > 0 {
+                self.cells.count(&entry, change.was_fraud().map(|flag| flag != 0), -1);
+                self.cells.count(&entry, entry.is_fraud(), 1);
             }
 
-            self.cells.count(&entry, change.was_fraud().map(|flag| flag != 0), -1);
-            self.cells.count(&entry, entry.is_fraud(), 1);
+            if entry.outline.is_from_row {
+                self.late_us.push(row.at());
+            }
             if self.block_size.is_some() {
                 let mut terms = Terms::default();
                 terms.add(&entry);
@@ -339,6 +356,8 @@ pub fn repartition<E: From<Abort>>(
         let mut fold = Fold::new(policies, source.progress(), None);
         let watermark_us = fold.progress.watermark_us;
         fold.label_changes(source, EARLIEST_US..watermark_us, u32::MAX)?;
+
+        fold.cells.extend(source.tallies().flat_map(cells::of_tally));
 
         let mut rest = Some(watermark_us);
         while let Some(from_us) = rest {

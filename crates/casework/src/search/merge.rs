@@ -46,9 +46,7 @@ message! {
         decision: Bytes,
         label: Option<String>,
         is_fraud: Option<bool>,
-        /// The ID of a custom procedure's event.
-        event_id: Option<String>,
-        /// The description of a custom procedure's event.
+        /// The description of an unflagged event, if its table has a reader.
         description: Option<String>,
     }
 }

@@ -5,7 +5,9 @@ use crate::decisions::merge_by_time;
 use std::ops::{Bound, Range};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateIndexer, TollgateIndexerRef, TollgateRelabeled},
+    builtin::tables::{
+        TollgateIndexer, TollgateIndexerRef, TollgateRelabeled, TollgateTallies, TollgateTalliesRef,
+    },
     transaction::Tx,
 };
 use tollgate_rules::{
@@ -23,7 +25,7 @@ use tollgate_schema::{
 use tollgate_storage::{
     RowCow, Store, key,
     tier::{Direction, RowStream},
-    typed::Access,
+    typed::{self, Access},
 };
 
 /// The cost of a random read. The unit of work is the sequential read of one decision.
@@ -73,6 +75,12 @@ impl<'a> Partition<'a> {
         let row = TollgateIndexerRef::from(row.row());
         let stale = row.stale_from_us()..row.stale_to_us();
         Progress { started_us: row.started_us(), watermark_us: row.watermark_us(), stale }
+    }
+
+    /// Returns the tallies that the indexer has yet to add to the totals.
+    pub(super) fn tallies(self) -> impl Iterator<Item = TollgateTalliesRef<'a>> {
+        let rows = self.store.scan(self.table(TollgateTallies::ID));
+        rows.map(|row| TollgateTalliesRef::from(typed::stored(row)))
     }
 
     /// Streams a system table through its index, which consists of an optional `prefix` column and a time.

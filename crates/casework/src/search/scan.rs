@@ -188,14 +188,7 @@ impl Scan<'_> {
                 let is_fraud = entry.is_fraud();
                 let label = entry.label;
 
-                self.hits.push(Hit {
-                    position,
-                    decision,
-                    label,
-                    is_fraud,
-                    event_id: None,
-                    description: None,
-                });
+                self.hits.push(Hit { position, decision, label, is_fraud, description: None });
             }
         }
 

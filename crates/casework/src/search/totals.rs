@@ -116,6 +116,9 @@ pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Re
         backlog.label_changes(partition, call.from_us..split_us, BACKLOG_WORK_MAX / LOOKUP_WORK)?;
     let rest = backlog.decisions(partition, split_us..to_us, BACKLOG_WORK_MAX)?;
 
+    let tallies = partition.tallies().filter(|tally| (call.from_us..to_us).contains(&tally.at()));
+    backlog.cells.extend(tallies.flat_map(cells::of_tally));
+
     sum.extend(backlog.cells.iter().filter_map(|cell| query.project(cell)));
     Ok(TotalsPart { cells: sum.encode().into(), to_us, is_complete: !has_more && rest.is_none() })
 }
@@ -207,7 +210,10 @@ impl TotalsQuery {
             minutes.count(&Entry::read(policies, DecisionHeader::read(&hit.decision)?)?, hit.is_fraud, 1);
         }
 
-        sum.extend(minutes.iter().filter_map(|cell| self.project(cell)));
+        // A search finds an unflagged decision by its event time, which may be in another minute.
+        let times = self.filter.from_us..self.filter.to_us;
+        let in_range = minutes.iter().filter(|cell| times.contains(&cell.start_us));
+        sum.extend(in_range.filter_map(|cell| self.project(cell)));
         Ok(())
     }
 }

@@ -15,8 +15,8 @@ use std::{
 };
 use tollgate_procedures::builtin::tables::{
     TollgateCaseReviews, TollgateCaseReviewsRef, TollgateCases, TollgateCounters, TollgateCountersRef,
-    TollgateIndexer, TollgateIndexerRef, TollgateReviews, TollgateReviewsRef, TollgateTotals,
-    TollgateTotalsRef,
+    TollgateIndexer, TollgateIndexerRef, TollgateReviews, TollgateReviewsRef, TollgateTallies,
+    TollgateTalliesRef, TollgateTotals, TollgateTotalsRef,
 };
 use tollgate_rules::{
     model::{Currency, DecisionId, hex, outcome_name, parse_id},
@@ -319,6 +319,7 @@ pub(super) fn totals<const BY_RULE: bool>(
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
     let measure = if BY_RULE { Measure::Rule } else { Measure::Decisions };
+    let tally_minute = |row: &RowCow<'_>| TollgateTalliesRef::from(row.row()).at();
     let mut sources: Vec<_> = partitions
         .iter()
         .map(|&home| {
@@ -335,7 +336,12 @@ pub(super) fn totals<const BY_RULE: bool>(
                 .decisions()
                 .iter()
                 .map(|&table| in_range(home.reader(table), None, &uncounted));
-            (home, stored.peekable(), merge_by_time(decisions, Direction::Forward).peekable())
+            let tallies = table(TollgateTallies::ID).rows(Direction::Forward);
+            let mut tallies = Vec::from_iter(tallies.filter(|row| filter.times.contains(&tally_minute(row))));
+            tallies.sort_by_key(tally_minute);
+
+            let decisions = merge_by_time(decisions, Direction::Forward);
+            (home, stored.peekable(), decisions.peekable(), tallies.into_iter().peekable())
         })
         .collect();
 
@@ -343,21 +349,33 @@ pub(super) fn totals<const BY_RULE: bool>(
     let decision_minute = |row: &RowCow<'_>| DecisionRow(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;
 
     loop {
-        let next = sources.iter_mut().flat_map(|(_, stored, uncounted)| {
-            [stored.peek().map(total_minute), uncounted.peek().map(decision_minute)]
+        let next = sources.iter_mut().flat_map(|(_, stored, uncounted, tallies)| {
+            [
+                stored.peek().map(total_minute),
+                uncounted.peek().map(decision_minute),
+                tallies.peek().map(tally_minute),
+            ]
         });
         let Some(minute) = next.flatten().min() else { return Ok(()) };
 
         let mut groups = Groups::default();
-        for (home, stored, uncounted) in &mut sources {
-            while let Some(row) = stored.next_if(|row| total_minute(row) == minute) {
-                emit!(sink, None);
-                let cells = cells::decode(TollgateTotalsRef::from(row.row()).cells()).map_err(undecodable)?;
-                for cell in cells.iter().filter(|cell| cell.measure == measure) {
+        for (home, stored, uncounted, tallies) in &mut sources {
+            let mut add = |cell: cells::Cell<'_>| {
+                if cell.measure == measure {
                     let group =
                         [cell.policy, cell.name, cell.action, outcome_name(cell.outcome), cell.currency];
                     groups.add(group, cell.is_fraud, cell.count, cell.amount);
                 }
+            };
+
+            while let Some(row) = stored.next_if(|row| total_minute(row) == minute) {
+                emit!(sink, None);
+                let cells = cells::decode(TollgateTotalsRef::from(row.row()).cells()).map_err(undecodable)?;
+                cells.into_iter().for_each(&mut add);
+            }
+
+            while let Some(row) = tallies.next_if(|row| tally_minute(row) == minute) {
+                cells::of_tally(TollgateTalliesRef::from(row.row())).for_each(&mut add);
             }
 
             while let Some(row) = uncounted.next_if(|row| decision_minute(row) == minute) {

@@ -300,7 +300,7 @@ impl Job {
                 let mut tx = Tx::new(store, &registered.tables, time_us, time_us as u64)
                     .in_partition(id.into())
                     .interrupted_by(&running.interrupt, running.begin(Some(id), registered.id))
-                    .with_policy(registered.rule_evaluator());
+                    .with_policies(&registered.callees);
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
 
@@ -323,7 +323,8 @@ impl Job {
 
                 let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
                     .holding(scope.set)
-                    .interrupted_by(&running.interrupt, running.begin(None, registered.id));
+                    .interrupted_by(&running.interrupt, running.begin(None, registered.id))
+                    .with_policies(&registered.callees);
                 let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 (outcome, tx.decision())
             }

@@ -34,7 +34,7 @@ impl Registry {
     pub(super) fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
         let mut procedures = Vec::new();
         let mut errors = FxHashMap::default();
-        let policies = self.policies.iter().chain(self.decision_policies().iter()).cloned().collect();
+        let policies = self.callable_policies();
         let resolver = &|name: &str| callee::resolve(&policies, &self.token_key, name);
 
         for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
@@ -55,7 +55,7 @@ impl Registry {
         procedures
     }
 
-    /// Checks that a requested schema change does not break SQL procedures or views. Breakage caused by
+    /// Checks that a requested schema change does not break procedures or views. Breakage caused by
     /// schema files is reported by [`Registry::warnings`] instead, so that the server can still start.
     pub(crate) fn check_sql(&self, before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
         let is_new = |declared: &&ProcedureDecl| {
@@ -70,6 +70,8 @@ impl Registry {
 
         let old_policies = self.decision_policies();
         let new_policies = after.policies();
+        self.check_calls(&new_policies)?;
+
         let resolve_old = |name: &str| callee::resolve(&old_policies, &self.token_key, name);
         let resolve_new = |name: &str| callee::resolve(&new_policies, &self.token_key, name);
 

@@ -387,7 +387,6 @@ fn naming_a_compiled_procedure_does_not_grant_its_topic() {
     for mut pack in [
         declaring("CREATE PROCEDURE FROM CLASS metro.RechargeCard;"),
         declaring("CREATE PROCEDURE RechargeCard AS SELECT * FROM things;"),
-        edited("event =", "asked_by = 'RechargeCard'\nevent =", ""),
     ] {
         pack.files[0].1 += "CREATE OPAQUE TOPIC RECHARGE;";
         let found = check_pack(&server, &pack).map(drop).unwrap_err();

@@ -47,17 +47,6 @@ fn history_partitioned_by_another_key_is_read_from_all_partitions() {
         let result = database.call("p", (1, Value::Null)).unwrap();
         assert_eq!(result.get::<String>("action"), "STOP", "{when}");
     }
-
-    let mut custom = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
-    custom.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
-    assert!(first_error(&custom).contains("the data of u spans all partitions"), "{}", first_error(&custom));
-}
-
-#[test]
-fn custom_procedure_policy_cannot_decline_by_default() {
-    let mut custom = pack_over(EVENTS, "", "", "k > 5");
-    custom.files[0].1 = format!("asked_by = 'Compiled'\n{}", custom.files[0].1.replace("PASS", "FRAUD"));
-    assert!(first_error(&custom).contains("accepts events that match no rule"), "{}", first_error(&custom));
 }
 
 #[test]

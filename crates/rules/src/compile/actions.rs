@@ -62,27 +62,7 @@ impl PolicyCompiler<'_> {
             }
         }
 
-        self.check_otherwise(otherwise, &actions);
         actions
-    }
-
-    /// Reports a declining `[otherwise]` action in a policy that a custom procedure calls. The action would
-    /// be ignored, because the procedure sees only which rule matched.
-    fn check_otherwise(&mut self, otherwise: &str, actions: &[(String, Outcome)]) {
-        let declines = |(action, outcome): &(String, Outcome)| {
-            action == otherwise && matches!(outcome, Outcome::Reject | Outcome::Block)
-        };
-        if let Some(procedure) = &self.definition.asked_by
-            && actions.iter().any(declines)
-        {
-            let offset = procedure.span().start;
-            let procedure = procedure.get_ref();
-            let advice = "add a last rule with when = 'true'";
-            self.diagnostics.mistake(
-                offset,
-                format!("{procedure} ignores [otherwise] and accepts events that match no rule; {advice}"),
-            );
-        }
     }
 
     /// Reports an empty or misleading action name. `outcome` is the inferred outcome.

@@ -63,12 +63,6 @@ pub struct PackProcedures {
 }
 
 impl PackProcedures {
-    /// Returns the policies that custom procedures call, each with the procedure name.
-    pub fn custom_procedure_policies(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
-        let policies = self.policies.iter().filter(|policy| policy.trigger.is_custom_procedure);
-        policies.map(|policy| (policy.trigger.procedure.clone(), policy.clone()))
-    }
-
     /// Formats the warnings for the server log.
     pub fn warning_lines(&self, pack: &PackDef) -> impl Iterator<Item = String> {
         self.warnings.iter().map(|warning| format!("pack {}, {warning}", pack.name))

@@ -35,16 +35,8 @@ impl PolicyCompiler<'_> {
         table: &TableDef,
         event: &mut EventTable,
     ) -> Option<()> {
-        let starts = definition.inputs.0.iter().map(|(_, input)| input.span().start);
-        let Some(offset) =
-            starts.chain(definition.fields.0.iter().map(|(_, field)| field.span().start)).next()
-        else {
+        if definition.inputs.0.is_empty() && definition.fields.0.is_empty() {
             return Some(());
-        };
-
-        if self.definition.asked_by.is_some() {
-            let message = "with asked_by, the calling procedure supplies the event; compute the value there";
-            self.diagnostics.error(offset, message);
         }
 
         let sources = self.source_fields(definition, table)?;

@@ -15,8 +15,6 @@ use toml::Spanned;
 pub(crate) struct PolicyDefinition {
     pub(crate) policy: Spanned<String>,
     pub(crate) procedure: Option<Spanned<String>>,
-    /// The custom procedure that calls this policy.
-    pub(crate) asked_by: Option<Spanned<String>>,
     /// The interval of a scheduled policy.
     pub(crate) every: Option<Spanned<String>>,
     pub(crate) at: Option<Spanned<String>>,
@@ -107,6 +105,21 @@ pub(crate) struct EventDefinition {
     /// The columns that store decision fields and the values of expressions.
     #[serde(default)]
     pub(crate) columns: Members<Spanned<String>>,
+    /// The constants that replace the caller's values in the row of a declined event.
+    #[serde(default)]
+    pub(crate) declined: Members<Spanned<toml::Value>>,
+    pub(crate) store: Option<Spanned<StoredDecisions>>,
+    /// Whether the policy's tables move to disk only if they are declared `TIERED`.
+    #[serde(default)]
+    pub(crate) in_memory: bool,
+}
+
+/// The `store` key of `[event]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum StoredDecisions {
+    All,
+    Flagged,
 }
 
 impl PolicyDefinition {

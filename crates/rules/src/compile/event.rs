@@ -85,7 +85,7 @@ impl PolicyCompiler<'_> {
             self.check_label(definition, label);
         }
         let label_columns: Vec<usize> =
-            label_columns.map(|name| self.column(table, name)).collect::<Option<_>>()?;
+            label_columns.map(|name| self.label_column(table, name)).collect::<Option<_>>()?;
 
         let output = self.decision_columns(table, &definition.columns)?;
         let supplied = self.supplied_columns(table, &label_columns, &output)?;
@@ -174,13 +174,11 @@ impl PolicyCompiler<'_> {
         let EventDefinition { time_mode, max_age, max_ahead, .. } = definition;
         let mode = time_mode.as_ref().map(|mode| *mode.get_ref()).unwrap_or_default();
 
-        let mut spans =
-            time_mode.iter().map(Spanned::span).chain(max_age.iter().chain(max_ahead).map(Spanned::span));
-        if let Some(span) = spans.next()
-            && self.definition.asked_by.is_some()
+        if let Some(bound) = max_age.as_ref().or(max_ahead.as_ref())
+            && mode == TimeMode::Any
         {
-            let message = "with asked_by, the calling procedure determines the event time; remove this key";
-            self.diagnostics.error(span.start, message);
+            let message = "time_mode = \"any\" accepts every time; remove it or this bound";
+            self.diagnostics.error(bound.span().start, message);
         }
         if let Some(max_age) = max_age
             && mode == TimeMode::Replay
@@ -263,6 +261,11 @@ impl PolicyCompiler<'_> {
         }
 
         money
+    }
+
+    /// Like [`PolicyCompiler::column`], but the column may be hidden, because callers do not supply it.
+    fn label_column(&mut self, table: &TableDef, name: &Spanned<String>) -> Option<usize> {
+        table.column(name.get_ref()).or_else(|| self.column(table, name))
     }
 
     fn column(&mut self, table: &TableDef, name: &Spanned<String>) -> Option<usize> {
@@ -580,7 +583,8 @@ fn values(table: &TableDef, id: TableId, supplied: &[usize], time: usize) -> Eve
         table: EventTable {
             table: id,
             table_name: table.name.clone(),
-            column_names: table.visible().iter().map(name).collect(),
+            column_names: table.columns.iter().map(name).collect(),
+            slots: table.layout.slots.clone(),
             parameters: parameters.collect(),
             bounds: vec![InputBounds::default(); supplied.len()],
             rounded: rounded.collect(),

@@ -186,9 +186,6 @@ impl PolicyCompiler<'_> {
         let hint = did_you_mean(source, fields.map(|(name, _)| name));
         let problem = if source.starts_with("decision.") || source.starts_with("reply.") {
             format!("unknown decision field '{source}'{hint}")
-        } else if self.definition.asked_by.is_some() {
-            "with asked_by, the calling procedure writes the rows and the response; remove this expression"
-                .to_string()
         } else if self.pending.len() == VALUES_MAX {
             format!("too many computed columns and response fields; a policy can have at most {VALUES_MAX}")
         } else {

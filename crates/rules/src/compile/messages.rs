@@ -28,7 +28,7 @@ impl PolicyCompiler<'_> {
         }
 
         for (name, offset) in names {
-            match token_position(event, &name, self.definition.asked_by.is_some()) {
+            match token_position(event, &name) {
                 Ok(position) => event.tokens.push(position),
                 Err(message) => self.diagnostics.error(offset, message),
             }
@@ -201,7 +201,7 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
     }
 }
 
-fn token_position(event: &EventTable, name: &str, is_custom_procedure: bool) -> Result<usize, String> {
+fn token_position(event: &EventTable, name: &str) -> Result<usize, String> {
     let names = || event.parameters.iter().map(|parameter| parameter.name.as_str());
     let position = names().position(|known| known.eq_ignore_ascii_case(name));
     let position = position.ok_or_else(|| {
@@ -210,10 +210,7 @@ fn token_position(event: &EventTable, name: &str, is_custom_procedure: bool) -> 
     let column_type = event.parameters[position].column_type;
     let is_wide = matches!(column_type, Type::Varchar { max, .. } if max as usize >= TOKEN_BYTES);
 
-    if is_custom_procedure {
-        Err("tokenization cannot be enforced in a custom procedure; use `procedure` instead of `asked_by`"
-            .to_string())
-    } else if event.id == Some(position) {
+    if event.id == Some(position) {
         Err(format!(
             "cannot tokenize {name}: it is the event ID, which is used for lookups; choose another id"
         ))

@@ -12,6 +12,7 @@ pub(crate) mod decision_table;
 pub(crate) mod definition;
 pub(crate) mod diagnostic;
 mod event;
+mod event_rows;
 mod features;
 mod import_defaults;
 mod labels;
@@ -331,7 +332,6 @@ impl PolicyCompiler<'_> {
             id,
             trigger: Trigger {
                 procedure: self.procedure_name(),
-                is_custom_procedure: self.definition.asked_by.is_some(),
                 is_local,
                 routing: Default::default(),
                 schedule: self.schedule(),
@@ -375,6 +375,7 @@ impl PolicyCompiler<'_> {
             event: event.table,
         };
 
+        self.event_rows(&mut policy);
         routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);
         Some(policy)
@@ -410,10 +411,7 @@ impl PolicyCompiler<'_> {
     }
 
     fn procedure_name(&self) -> String {
-        match (&self.definition.procedure, &self.definition.asked_by) {
-            (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
-            (None, None) => self.definition.policy.get_ref().clone(),
-        }
+        self.definition.procedure.as_ref().unwrap_or(&self.definition.policy).get_ref().clone()
     }
 
     fn full_name(&self) -> String {

@@ -1,6 +1,6 @@
 //! Determines the derived tables that policies need, and the keys whose partitions their decisions lock.
 
-use crate::model::{ColumnSource, HistoryRead, Policy, Routing, SideEffect};
+use crate::model::{ColumnSource, HistoryRead, Policy, ResultColumns, Routing, SideEffect};
 use std::collections::BTreeSet;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -27,10 +27,6 @@ pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> Wanted {
 
 /// Determines the entity copies that a policy's rules need, and makes them read those that exist.
 pub(super) fn bind_copies(catalog: &Catalog, policy: &mut Policy) {
-    if policy.trigger.is_custom_procedure {
-        return;
-    }
-
     for (entity, history) in indexed_reads(policy) {
         let path = &mut policy.sources.entities[entity].histories[history];
         let table = catalog.table(path.table);
@@ -44,6 +40,11 @@ pub(super) fn bind_copies(catalog: &Catalog, policy: &mut Policy) {
         columns.extend(labeled.and_then(|labeled| labeled.id));
         if path.table == policy.event.table && (path.is_ordered || policy.outputs.alerts_if_late) {
             columns.extend(policy.event.id.and_then(|id| policy.event.column_of(id)));
+        }
+
+        // Replaying an unflagged decision must skip the rows that arrived after it.
+        if policy.event.result_columns.is_some() {
+            columns.extend(ResultColumns::find(table).map(|columns| columns.arrival));
         }
 
         let names = BTreeSet::from_iter(columns.into_iter().map(|column| table.columns[column].name.clone()));

@@ -123,9 +123,7 @@ impl PolicyCompiler<'_> {
             || !rule.list.0.is_empty();
         let overrides = rule.precedence != Precedence::Plain;
         let policy = self.definition;
-        let problem = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
-            "is called by a custom procedure, so it cannot have side effects, `precedence` or `after`"
-        } else if !self.is_synchronous() && (rule.points != 0 || overrides) {
+        let problem = if !self.is_synchronous() && (rule.points != 0 || overrides) {
             "is delayed or scheduled, so it cannot have points or precedence; use `give` to add penalty \
              points"
         } else if policy.every.is_some() && !writes && policy.alerts.is_none() {

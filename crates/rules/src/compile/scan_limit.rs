@@ -31,11 +31,6 @@ impl<'a> PolicyCompiler<'a> {
     /// columns are already prepared for those.
     pub(super) fn past_scan_limit(&mut self, actions: &[(String, Outcome)]) -> Option<ScanLimitAction> {
         let declared = self.declared_scan_limit_action();
-        if let (Some(procedure), Some(_)) = (&self.definition.asked_by, declared) {
-            let message = format!("{} sees only matching rules; remove past_scan_limit", procedure.get_ref());
-            self.diagnostics.error(procedure.span().start, message);
-        }
-
         let eligible = actions
             .iter()
             .filter(|(action, outcome)| declared.map_or(*outcome != Outcome::Accept, |name| action == name));

@@ -150,11 +150,11 @@ impl<'a> PolicyCompiler<'a> {
             return None;
         }
 
-        let is_called = policy.http.is_some() || policy.kafka.is_some() || policy.asked_by.is_some();
+        let is_called = policy.http.is_some() || policy.kafka.is_some();
         if is_called || policy.entities.0.len() != 1 {
             self.diagnostics.error(
                 offset,
-                "a policy with `every` must have exactly one entity, and no [http], [kafka] or `asked_by`",
+                "a policy with `every` must have exactly one entity, and no [http] or [kafka]",
             );
             return None;
         }

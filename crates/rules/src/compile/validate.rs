@@ -60,8 +60,7 @@ impl PolicyCompiler<'_> {
         }
     }
 
-    /// Checks that rules can find an entity's rows. The key types must be compatible, and the rows must be in
-    /// a partition that the transaction can read.
+    /// Checks that rules can find an entity's rows, which requires compatible key types.
     fn check_entity(&mut self, policy: &Policy, number: usize) {
         let catalog = self.context.catalog;
         let entity = &policy.sources.entities[number];
@@ -75,19 +74,14 @@ impl PolicyCompiler<'_> {
             .logic
             .side_effects()
             .any(|effect| matches!(effect, SideEffect::Set { entity, .. } if *entity == number));
-        let mut is_remote =
-            policy.trigger.is_custom_procedure && !entity.is_home && policy.logic.uses_ledgers_of(number);
 
-        for (id, is_scattered) in
-            read.map(|path| (path.table, path.is_scattered)).chain(entity.row.map(|row| (row, false)))
-        {
+        for id in read.map(|path| path.table).chain(entity.row) {
             let table = catalog.table(id);
             let name = &table.name;
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
                 continue;
             };
 
-            is_remote |= is_scattered || !entity.is_home && !catalog.is_replicated(id);
             if !key_type.is_key_compatible(event_type) {
                 let message = format!(
                     "no row of {name} would match: its {column} is {key_type}, but the event's is \
@@ -103,15 +97,6 @@ impl PolicyCompiler<'_> {
                     ),
                 );
             }
-        }
-
-        if is_remote && policy.trigger.is_custom_procedure && program.reads_entity(number) {
-            let name = &entity.name;
-            let message = format!(
-                "a custom procedure evaluates rules in one partition, but the data of {name} spans all \
-                 partitions"
-            );
-            self.diagnostics.mistake(offset, message);
         }
     }
 

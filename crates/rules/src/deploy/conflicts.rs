@@ -14,10 +14,7 @@ use crate::{
         validate::ordering_time,
     },
     formats::tokens,
-    model::{
-        ColumnSource, EntityPath, ListUse, Matching, NO_LEVEL, OutputField, Policies, Policy, PolicyId,
-        Trigger,
-    },
+    model::{ColumnSource, EntityPath, ListUse, Matching, NO_LEVEL, OutputField, Policies, Policy},
 };
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_cel::TokenSources;
@@ -212,18 +209,11 @@ fn reject(pack: &PackDef, found: Vec<Diagnostic>) -> Result<(), PackError> {
 
 /// Rejects a catalog in which a policy cannot run correctly.
 fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
-    let mut custom_policies = Vec::<&Policy>::new();
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            let conflict = procedure_conflict(policy, &custom_policies)
-                .or_else(|| missing_topic(policy, after))
-                .or_else(|| plaintext_lookup(policy, after));
+            let conflict = missing_topic(policy, after).or_else(|| plaintext_lookup(policy, after));
             if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
                 return Err(conflict.error(pack, policy));
-            }
-
-            if policy.trigger.is_custom_procedure {
-                custom_policies.push(policy);
             }
         }
     }
@@ -252,15 +242,6 @@ impl Conflict<'_> {
 
         PackError::Invalid { pack: pack.name.clone(), found }
     }
-}
-
-fn procedure_conflict<'a>(policy: &'a Policy, custom_policies: &[&Policy]) -> Option<Conflict<'a>> {
-    let Policy { trigger: Trigger { procedure, .. }, id: PolicyId { pack, .. }, .. } =
-        custom_policies.iter().find(|other| other.trigger.procedure == policy.trigger.procedure)?;
-    let message = format!(
-        "{procedure} already uses the rules of pack {pack}; to change them, deploy a directory named {pack}"
-    );
-    Some(Conflict { subject: &policy.trigger.procedure, message })
 }
 
 /// Detects a change to a history's time column. For a table that stores no policy's events, the time column

@@ -29,7 +29,8 @@ pub struct Exposure {
     keys: Vec<(String, String)>,
     id: Option<String>,
     money: Option<String>,
-    is_custom_procedure: bool,
+    /// Whether decision IDs can contain the first entity's key.
+    has_references: bool,
 }
 
 /// The personal parts of a policy's responses.
@@ -119,7 +120,7 @@ impl Exposure {
                 .collect(),
             id: event.id.map(name),
             money: event.money.map(name),
-            is_custom_procedure: policy.trigger.is_custom_procedure,
+            has_references: event.result_columns.is_some(),
         }
     }
 
@@ -191,7 +192,7 @@ impl PersonalNames {
         self.entities.extend(entities.into_iter().map(|(entity, _)| entity.clone()));
         self.has_personal_id |= policy.id.iter().any(|id| self.occurs_in(id));
         self.has_personal_decision_id |=
-            policy.is_custom_procedure && policy.keys.first().is_some_and(|(_, key)| self.occurs_in(key));
+            policy.has_references && policy.keys.first().is_some_and(|(_, key)| self.occurs_in(key));
         self.has_personal_money |= policy.money.iter().any(|money| self.occurs_in(money));
         self
     }

@@ -377,11 +377,11 @@ impl<'a> Masker<'a> {
         }
     }
 
-    /// Returns whether the event reader of the policy's custom procedure exposes a personal column.
+    /// Returns whether the reader of the policy's event table exposes a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
         let MaskContext { policies, event_readers, .. } = self.context;
         let reader =
-            policies.get(pack, policy).and_then(|policy| event_readers.get(&policy.trigger.procedure));
+            policies.get(pack, policy).and_then(|policy| event_readers.get(&policy.event.table_name));
         reader.is_some_and(|reader| shows_personal(self.context, *reader))
     }
 

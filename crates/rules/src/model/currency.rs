@@ -4,6 +4,20 @@ use super::event::EventTable;
 use std::borrow::Cow;
 use tollgate_schema::value::Value;
 
+/// The scaled value of an amount of 1, as in a DECIMAL.
+pub const AMOUNT_SCALE: i128 = 1_000_000_000_000;
+
+/// Returns an amount multiplied by [`AMOUNT_SCALE`], for totals. NULL counts as zero.
+pub fn scaled_amount(amount: &Value) -> i128 {
+    match *amount {
+        Value::Decimal(decimal) => decimal.0,
+        // Eight decimal places keep binary rounding errors out of the sums. An amount beyond the range of
+        // DECIMAL counts as zero, because it would saturate them.
+        Value::Float(float) if float.abs() < 1e26 => ((float * 1e8).round() as i128).saturating_mul(10_000),
+        ref other => i128::from(other.as_integer().unwrap_or(0)) * AMOUNT_SCALE,
+    }
+}
+
 /// The source of an event's currency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Currency {

@@ -4,14 +4,15 @@ use super::{
     computed_inputs::ComputedInputs,
     currency::Currency,
     event_time::{TimeBounds, TimeMode},
-    ids::{DecisionId, decision_id},
+    ids::{DecisionId, decision_id, parse_id},
     input::{InputBounds, UnknownFields},
     outputs::{ColumnSource, OutputField},
 };
 use tollgate_procedures::parameter::{Parameter, ValueError};
 use tollgate_schema::{
-    catalog::{TableId, Ttl},
+    catalog::{TableDef, TableId, Ttl},
     refinement::DeclaredType,
+    row::Slot,
     types::{Type, VARCHAR_DEFAULT},
     value::{Value, convert, parse_boolean},
 };
@@ -61,7 +62,7 @@ pub struct EventTable {
     pub currency: Option<Currency>,
     /// Whether amounts are in the currency's minor unit, such as cents.
     pub has_minor_units: bool,
-    /// The table's column names, parallel to `column_sources`.
+    /// The table's column names. Those that are not hidden are parallel to `column_sources`.
     pub column_names: Vec<String>,
     pub column_sources: Vec<ColumnSource>,
     /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
@@ -69,6 +70,49 @@ pub struct EventTable {
     pub ttl: Option<Ttl>,
     /// Whether the column that the TTL counts from has DEFAULT NOW.
     pub(crate) is_ttl_from_now: bool,
+    /// The location of each of the table's columns in a row.
+    pub(crate) slots: Vec<Slot>,
+    /// The columns that get another value if the rules decline the event.
+    pub(crate) declined_values: Vec<(usize, Value)>,
+    /// Whether the policy leaves its tables in memory, unless they are declared `TIERED`.
+    pub(crate) is_in_memory: bool,
+    /// Whether the policy stores only its flagged decisions.
+    pub stores_flagged_only: bool,
+    /// Set if the table can have unflagged decisions in its rows, even if the policy no longer adds any.
+    pub result_columns: Option<ResultColumns>,
+    /// The index that finds such a row by its event ID.
+    pub(crate) id_index: Option<usize>,
+}
+
+/// The columns in which an event's row records a decision that is not stored.
+#[derive(Clone, Copy, Debug)]
+pub struct ResultColumns {
+    /// The time of the transaction that inserted the row.
+    pub arrival: usize,
+    /// The ID of the decision's result, or NULL if the row has a stored decision or none.
+    pub result: usize,
+}
+
+impl ResultColumns {
+    /// The column definitions, for error messages.
+    pub(crate) const DDL: [&str; 2] =
+        ["tollgate_arrival TIMESTAMP DEFAULT NOW HIDDEN", "tollgate_result INTEGER HIDDEN"];
+
+    /// Returns the columns, if the table has both.
+    pub fn find(table: &TableDef) -> Option<ResultColumns> {
+        let arrival = table.column("tollgate_arrival")?;
+        let result = table.column("tollgate_result")?;
+
+        let [time, number] = [arrival, result].map(|column| &table.columns[column]);
+        let is_valid = time.hidden
+            && time.default_now
+            && time.refinement.is_none()
+            && number.hidden
+            && number.column_type == Type::Integer
+            && number.nullable
+            && !number.has_default();
+        is_valid.then_some(ResultColumns { arrival, result })
+    }
 }
 
 impl EventTable {
@@ -122,6 +166,11 @@ impl EventTable {
             .any(|source| matches!(source, ColumnSource::Output(OutputField::Computed(..))))
     }
 
+    /// Returns whether an event can be named, for example to label it.
+    pub fn is_identified(&self) -> bool {
+        self.id.is_some() || self.result_columns.is_some()
+    }
+
     /// Returns the table column that stores a value.
     pub fn column_of(&self, value: usize) -> Option<usize> {
         self.column_sources.iter().position(|source| *source == ColumnSource::Value(value))
@@ -149,12 +198,18 @@ impl EventTable {
 
     /// Returns the decision ID for an event ID entered by a user, normalizing it first (`00ff` to `00FF`).
     pub fn decision_id_of_text(&self, text: &str) -> DecisionId {
-        let Some(id) = self.id else { return self.decision_id(text) };
-        let text = self.normalizer(&self.names[id]).apply(text);
-        match convert(&Value::from(&*text), self.parameters[id].column_type) {
-            Ok(value) if !value.is_null() => self.decision_id(&value.to_string()),
-            _ => self.decision_id(&text),
+        match (self.parse_id(text), self.id) {
+            (Some(value), _) => self.decision_id(&value.to_string()),
+            (None, Some(id)) => self.decision_id(&self.normalizer(&self.names[id]).apply(text)),
+            (None, None) => parse_id(text).unwrap_or_else(|| self.decision_id(text)),
         }
+    }
+
+    /// Normalizes and converts an event ID entered by a user.
+    pub(crate) fn parse_id(&self, text: &str) -> Option<Value> {
+        let id = self.id?;
+        let text = self.normalizer(&self.names[id]).apply(text);
+        convert(&Value::from(&*text), self.parameters[id].column_type).ok().filter(|value| !value.is_null())
     }
 
     pub fn type_of(&self, field: OutputField) -> Type {

@@ -28,6 +28,8 @@ pub(crate) enum TimeMode {
     Arrival,
     /// The caller's timestamp, however old it is.
     Replay,
+    /// The caller's timestamp, without any check against the clock.
+    Any,
 }
 
 /// The event timestamps that a policy accepts, relative to the clock. Both bounds are inclusive.
@@ -54,6 +56,10 @@ impl TimeBounds {
     /// # Errors
     /// Returns a message for the caller if `at_us` is out of bounds.
     pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, ValueError> {
+        if self.mode == TimeMode::Any {
+            return Ok(at_us);
+        }
+
         if at_us.saturating_sub(now_us) > self.max_ahead_us {
             return Err(ValueError::Invalid(format!(
                 "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time \
@@ -78,7 +84,7 @@ impl TimeBounds {
                 iso(now_us),
             ))),
             TimeMode::Arrival => Ok(now_us),
-            TimeMode::Event | TimeMode::Replay => Ok(at_us),
+            TimeMode::Event | TimeMode::Replay | TimeMode::Any => Ok(at_us),
         }
     }
 }

@@ -32,12 +32,12 @@ pub(crate) use computed_inputs::{Assignment, ComputedInputs, INPUT_STEPS, Source
 pub(crate) use counters::Declines;
 pub use counters::{DecisionCounters, PolicyStats};
 pub(crate) use currency::is_currency_code;
-pub use currency::{Currency, currency_code};
+pub use currency::{AMOUNT_SCALE, Currency, currency_code, scaled_amount};
 pub(crate) use dialect::{Content, Layout};
 pub use dialect::{Dialect, Encoding};
 pub(crate) use evaluation::NO_LEVEL;
 pub use evaluation::{Evaluation, NO_SCORE, ObservedEvent, outcome_name};
-pub use event::EventTable;
+pub use event::{EventTable, ResultColumns};
 pub use event_time::NEVER_US;
 pub(crate) use event_time::{TimeBounds, TimeMode, UNIT_HINT};
 pub use features::{ComputedOutput, Feature};

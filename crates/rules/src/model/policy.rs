@@ -77,9 +77,9 @@ impl Policy {
             .filter(|key| *key != Value::Null)
     }
 
-    /// Returns whether the policy has its own procedure and stores its decisions.
+    /// Returns whether the policy decides events. A scheduled policy has neither a procedure nor decisions.
     pub fn stores_decisions(&self) -> bool {
-        !self.trigger.is_custom_procedure && self.trigger.schedule.is_none()
+        self.trigger.schedule.is_none()
     }
 
     /// Returns whether the policy rejects an event ID that was used in another partition.
@@ -109,8 +109,18 @@ impl Policy {
         }
     }
 
+    /// Returns the key of an event's first entity.
+    pub(crate) fn customer<'e>(&self, event: &'e [Value]) -> Option<&'e Value> {
+        self.sources.entities.first().map(|first| &event[first.value])
+    }
+
+    /// Returns whether a procedure that holds only the event's partition can call the policy.
+    pub fn runs_in_one_partition(&self) -> bool {
+        self.trigger.is_local && self.trigger.routing.decision_ids.is_none()
+    }
+
     /// Records a decision in the statistics.
-    pub fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
+    pub fn count(&self, customer: Option<&Value>, now_us: i64, outcome: Outcome, hits: &[u16]) {
         debug_assert!(
             hits.iter().all(|hit| usize::from(*hit) < self.logic.rules.len()),
             "unknown rule index"
@@ -119,7 +129,7 @@ impl Policy {
         self.stats.counters.add(outcome, hits);
         for hit in hits.iter().map(|hit| usize::from(*hit)) {
             if outcome != Outcome::Accept && self.logic.rules[hit].active_guard(now_us).is_some() {
-                self.stats.declines[hit].add(self.sources.entities.first().map(|first| &event[first.value]));
+                self.stats.declines[hit].add(customer);
             }
         }
     }

@@ -14,8 +14,6 @@ use tollgate_schema::catalog::TableId;
 pub struct Trigger {
     /// The name of the procedure that runs the policy.
     pub procedure: String,
-    /// Whether that procedure is a custom procedure, which evaluates the rules but stores no decisions.
-    pub is_custom_procedure: bool,
     /// Whether all reads and writes, including those of shadow rules, stay in the event's partition.
     pub is_local: bool,
     pub routing: Routing,

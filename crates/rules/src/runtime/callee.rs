@@ -2,23 +2,32 @@
 //! with the procedure.
 
 use super::{
-    buffers::Buffers, cells::ListFormat, decide::decide_multi_partition, shared_lists,
-    stored_decision::IdentifiedDecision, system_tables::Partitions,
+    buffers::Buffers,
+    cells::ListFormat,
+    decide::{Submitted, decide},
+    shared_lists,
+    stored_decision::IdentifiedDecision,
+    system_tables::Partitions,
+    unflagged,
 };
 use crate::{
-    formats::{prepare, tokens::TokenKey},
+    formats::{event_parameters::Event, prepare, tokens::TokenKey},
     masking,
-    model::{OutputField, Policies, Policy},
+    model::{OutputField, Policies, Policy, hex, with_text_of},
 };
-use std::sync::{Arc, OnceLock};
+use std::{
+    mem::take,
+    sync::{Arc, OnceLock},
+};
 use tollgate_procedures::{
-    Abort, MultiTx,
-    callee::{Callee, CalleeResult, DUPLICATE_EVENT, TokenRole},
-    parameter::Parameter,
+    Abort,
+    callee::{Callee, DUPLICATE_EVENT, EventRef, PolicyDecision, TokenRole, Uncounted},
+    parameter::{Parameter, ParameterError},
     sql::SqlError,
+    transaction::AnyTx,
 };
 use tollgate_schema::{
-    catalog::Catalog, codec::ParamWriter, mask::PersonalReads, suggest::did_you_mean, types::Type,
+    catalog::Catalog, mask::PersonalReads, record::column_value, suggest::did_you_mean, types::Type,
     value::Value,
 };
 
@@ -30,75 +39,151 @@ pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
 /// # Errors
 ///
 /// Returns a message that suggests a similar name.
-pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, SqlError> {
+pub fn find<'p>(policies: &'p Policies, name: &str) -> Result<&'p Arc<Policy>, SqlError> {
     let callable = policies.iter().filter(|policy| policy.stores_decisions());
     let names = callable
         .flat_map(|policy| [&policy.id.full_name, &policy.trigger.procedure].map(|known| (known, policy)));
-    let Some((_, policy)) = names.clone().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
-        let hint = did_you_mean(name, names.map(|(known, _)| known.as_str()));
-        return Err(SqlError::syntax(format!(
-            "{name} is not a deployed policy, and a procedure can call only policies{hint}"
-        )));
-    };
+    let found = names.clone().find(|(known, _)| known.eq_ignore_ascii_case(name));
 
+    found.map(|(_, policy)| policy).ok_or_else(|| {
+        let hint = did_you_mean(name, names.map(|(known, _)| known.as_str()));
+        SqlError::syntax(format!(
+            "{name} is not a deployed policy, and a procedure can call only policies{hint}"
+        ))
+    })
+}
+
+/// Links a procedure to the policy that [`find`] returns.
+pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, SqlError> {
+    let policy = find(policies, name)?;
+    let event = &policy.event;
     let columns = policy.outputs.response_columns();
-    let columns =
-        columns.map(|(name, field)| (name.to_ascii_lowercase(), policy.event.type_of(field))).collect();
-    Ok(Arc::new(PolicyCallee { policy: policy.clone(), key: key.clone(), columns }))
+    let columns = columns.map(|(name, field)| (name.to_ascii_lowercase(), event.type_of(field))).collect();
+    let column_of = |field: &Parameter| event.column_names.iter().position(|name| *name == field.name);
+
+    Ok(Arc::new(PolicyCallee {
+        policy: policy.clone(),
+        key: key.clone(),
+        columns,
+        field_columns: event.fields().iter().map(column_of).collect(),
+        computes_response: policy
+            .outputs
+            .response_columns()
+            .any(|(_, field)| matches!(field, OutputField::Computed(..))),
+    }))
 }
 
 struct PolicyCallee {
     policy: Arc<Policy>,
     key: SharedTokenKey,
     columns: Vec<(String, Type)>,
+    /// The table column of each field, unless the field is not stored.
+    field_columns: Vec<Option<usize>>,
+    computes_response: bool,
 }
 
 impl PolicyCallee {
-    fn decide(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
-        let policy = &self.policy;
-        let mut parameters = Vec::new();
-        let mut writer = ParamWriter::new(&mut parameters);
-        for value in arguments {
-            writer.put_value(value);
+    /// Converts and validates an event, reusing the allocation of `values`.
+    #[inline]
+    fn read(
+        &self,
+        tx: &mut AnyTx<'_, '_>,
+        event: EventRef<'_>,
+        mut values: Vec<Value>,
+    ) -> Result<Event, Abort> {
+        let Policy { id, event: event_table, trigger, .. } = &*self.policy;
+        let now_us = tx.now_us();
+
+        values.clear();
+        match event {
+            EventRef::Fields(fields) if fields.len() > self.field_columns.len() => {
+                let expected = self.field_columns.len();
+                return Err(ParameterError::count(&trigger.procedure, expected, fields.len()).into());
+            }
+            EventRef::Fields(fields) => values.extend_from_slice(fields),
+            EventRef::Row(table, _) if table != event_table.table => {
+                let table = &event_table.table_name;
+                return Err(Abort::Internal(format!("policy {} expects a row of {table}", id.full_name)));
+            }
+            EventRef::Row(table, row) => {
+                // The procedure was compiled without the columns that were added later.
+                let table = tx.held_stores()[0].catalog().table(table);
+                values.extend(self.field_columns.iter().map(|column| match *column {
+                    Some(column) if table.columns[column].added == 0 => column_value(table, row, column),
+                    _ => Value::Null,
+                }));
+            }
         }
-        writer.finish();
 
-        if policy.event.needs_preparation() {
-            parameters = prepare::parameters(&policy.event, &policy.trigger, self.key.get(), &parameters)?;
-        }
-
-        // The rules must see the earlier writes of this transaction, which are otherwise propagated at its
-        // end.
-        Partitions::all(tx, &policy.sources).deliver_copies()?;
-        if tx.held().len() == tx.partitions() {
-            shared_lists::publish(tx.stores());
-        }
-
-        let mut result = None;
-        Buffers::with(|buffers| {
-            decide_multi_partition(policy, tx, &parameters, buffers, |decided, hits, scratch| {
-                result = Some(match hits {
-                    Some(hits) => Ok(self.result(decided, hits.to_vec(), scratch)),
-                    None => Err(self.duplicate_error(decided)),
-                });
-            })
-        })?;
-
-        result.expect("a successful decision has a response")
+        let (values, at_us) = prepare::values(event_table, self.key.get(), values, now_us)?;
+        let id =
+            event_table.id.and_then(|id| with_text_of(&values[id], |text| event_table.decision_id(text)));
+        Ok(Event { values, at_us, id })
     }
 
-    fn result(&self, decided: &IdentifiedDecision<'_>, hits: Vec<u16>, scratch: &mut String) -> CalleeResult {
-        let fields = self.policy.outputs.response_columns();
-        let row = fields.map(|(_, field)| decided.output_cell(field, ListFormat::Json, scratch).into_value());
+    /// Makes the earlier writes of the transaction visible to the rules.
+    #[inline]
+    fn prepare(&self, tx: &mut AnyTx<'_, '_>) -> Result<(), Abort> {
+        match tx {
+            AnyTx::Single(_) if self.policy.runs_in_one_partition() => {}
+            AnyTx::Single(_) => {
+                return Err(Abort::user(format!(
+                    "policy {} needs several partitions; call it from a multi-partition procedure",
+                    self.policy.id.full_name
+                )));
+            }
+            AnyTx::Multi(tx) => {
+                // Decision IDs are random, and a transaction can make several decisions.
+                tx.reseed();
+                Partitions::all(tx, &self.policy.sources).deliver_copies()?;
+                if tx.held().len() == tx.partitions() {
+                    shared_lists::publish(tx.stores());
+                }
+            }
+        }
 
-        // The calling procedure can still fail, so the decision is counted only once it succeeds.
-        let policy = self.policy.clone();
-        let event = decided.decision.event.clone();
-        let now_us = decided.decision.decided_us;
-        let outcome = decided.decision.evaluation.outcome;
-        let on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
+        Ok(())
+    }
 
-        CalleeResult { row: row.collect(), on_success }
+    #[inline]
+    fn result<'p>(
+        &'p self,
+        decided: &IdentifiedDecision<'p>,
+        hits: &[u16],
+        has_response: bool,
+        scratch: &mut String,
+    ) -> (PolicyDecision<'p>, Uncounted<'p>) {
+        let decision = &decided.decision;
+        let evaluation = &decision.evaluation;
+        let mut result = PolicyDecision {
+            id: None,
+            action: evaluation.action.clone(),
+            outcome: evaluation.outcome,
+            score: evaluation.score.and_then(|score| u8::try_from(score).ok()),
+            rules: evaluation.rules.clone(),
+            reasons: Vec::new(),
+            response: Vec::new(),
+        };
+
+        if !decision.extras.is_refusal {
+            result.id = unflagged::is_flagged(&self.policy, decision).then(|| hex(&decided.id));
+            result.reasons.extend(evaluation.reasons.iter().map(String::from));
+        }
+        if has_response {
+            let fields = self.policy.outputs.response_columns();
+            let cells =
+                fields.map(|(_, field)| decided.output_cell(field, ListFormat::Json, scratch).into_value());
+            result.response.extend(cells);
+        }
+
+        let uncounted = Uncounted {
+            callee: self,
+            outcome: evaluation.outcome,
+            now_us: decision.decided_us,
+            hits: hits.to_vec(),
+            customer: self.policy.customer(&decision.event).filter(|_| !hits.is_empty()).cloned(),
+        };
+        (result, uncounted)
     }
 
     /// Rejects a repeated event. Given the earlier approval, the procedure would act on it a second time,
@@ -107,8 +192,8 @@ impl PolicyCallee {
         let event = &self.policy.event;
         let id = event.id.expect("only an event with an ID can be repeated");
         let message = format!(
-            "policy {} has already decided the event with this {}; use a new ID for a new event, or handle \
-             unique_violation to answer a retry (the decision ID is {})",
+            "policy {} has already decided the event with this {}; use a new ID for a new event, or handle this \
+             error (unique_violation in PL/pgSQL) to answer a retry (the decision ID is {})",
             self.policy.id.full_name,
             event.names[id],
             earlier.output_cell(OutputField::Id, ListFormat::Json, &mut String::new()).into_value(),
@@ -150,14 +235,28 @@ impl Callee for PolicyCallee {
         masking::response_reads(&self.policy, catalog, false)
     }
 
-    fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
-        // Decision IDs are random, and a transaction can make several decisions.
-        tx.reseed();
+    fn call<'p>(
+        &'p self,
+        mut tx: AnyTx<'_, '_>,
+        event: EventRef<'_>,
+        refusal: Option<&'static str>,
+    ) -> Result<(PolicyDecision<'p>, Uncounted<'p>), Abort> {
+        let row = match event {
+            EventRef::Row(_, row) => Some(row),
+            EventRef::Fields(_) => None,
+        };
+        let has_response = row.is_none() || self.computes_response;
 
-        let result = self.decide(tx, arguments);
+        self.prepare(&mut tx)?;
+        let result = Buffers::with(|buffers| {
+            let event = self.read(&mut tx, event, take(&mut buffers.event))?;
+            let submitted = Submitted { event, row, refusal, needs_id: has_response };
+            decide(&self.policy, &mut tx, submitted, buffers, |decided, hits, scratch| match hits {
+                Some(hits) => Ok(self.result(decided, hits, has_response, scratch)),
+                None => Err(self.duplicate_error(decided)),
+            })?
+        });
 
-        // The hit mask refers to the policy's rules, which the calling procedure does not have.
-        tx.decision.hits = 0;
         result.map_err(|abort| match abort {
             // The invalid parameter belongs to the policy, not to the procedure that the client called.
             Abort::Parameter(error) => {
@@ -165,5 +264,9 @@ impl Callee for PolicyCallee {
             }
             other => other,
         })
+    }
+
+    fn count(&self, decision: &Uncounted<'_>) {
+        self.policy.count(decision.customer.as_ref(), decision.now_us, decision.outcome, &decision.hits);
     }
 }

@@ -38,7 +38,10 @@ impl IdentifiedDecision<'_> {
         match field {
             OutputField::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
             OutputField::Computed(key, column_type) => value(self.decision.computed_value(key, column_type)),
-            OutputField::Id => composed(scratch, |out| push_hex(&self.id, out)),
+            OutputField::Id => match &self.decision.extras.reference {
+                Some(reference) => Cell::Text(reference),
+                None => composed(scratch, |out| push_hex(&self.id, out)),
+            },
             OutputField::At => value(Value::Timestamp(self.decision.decided_us)),
             OutputField::Score => value(evaluation.score.into()),
             OutputField::Level => text(&evaluation.level),

@@ -1,6 +1,6 @@
-//! The stored procedure of a policy. It evaluates an event against stored data, then writes the decision, the
-//! event row, the stream row and all side effects in one transaction. A retried event receives its original
-//! response.
+//! Decides an event, whether a port, a PL/pgSQL procedure or a Rust procedure submitted it. [`decide`]
+//! evaluates the event against stored data, then writes the decision, the event row, the stream row and all
+//! side effects in the caller's transaction.
 
 use super::{
     buffers::Buffers,
@@ -8,57 +8,43 @@ use super::{
     decision_ids,
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
-    late_events, output_rows, side_effects,
+    late_events,
+    output_rows::{self, OtherColumns},
+    side_effects,
     stored_decision::{DecisionExtras, IdentifiedDecision, ShadowEvaluation, StoredDecision},
     suppression,
-    system_tables::{Partitions, id_of, random_id},
+    system_tables::{Partitions, random_id},
+    unflagged,
 };
 use crate::{
     formats::event_parameters::{self, Event},
-    model::{DataSources, DecisionId, Evaluation, EventTable, OutputField, Outputs, Policy, RuleLogic},
+    model::{DataSources, DecisionId, Evaluation, EventTable, OutputField, Outputs, Policy, Texts},
 };
 use std::{borrow::Cow, mem::take, sync::Arc};
-use tollgate_cel::{RuleInputs, budget};
+use tollgate_cel::RuleInputs;
 use tollgate_procedures::{
     abort::Abort,
     parameter::ParameterError,
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
-    transaction::{Decision, MultiTx, Outcome, RULES_MAX, RuleEvaluator, RuleHit, Tx},
+    transaction::{AnyTx, Decision, Outcome, RULES_MAX},
 };
-use tollgate_schema::{decision_tables::DecisionRow, record::column_value, value::Value};
-use tollgate_storage::{Store, typed::Access};
+use tollgate_schema::{record::column_value, row::RowRef, value::Value};
+use tollgate_storage::Store;
 
-/// Builds the decision procedure of a policy.
+/// Builds the procedure through which ports call a policy. A retried event receives its original response.
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = response_header(&policy.event, &policy.outputs);
-    let (kind, code) = if policy.trigger.routing.is_single_partition {
-        let parameter = policy.event.home;
-        let policy = policy.clone();
-        let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-            Buffers::with(|buffers| {
-                decide_single_partition(&policy, tx, parameters, buffers, |decided, scratch| {
-                    write_response(&policy.outputs, &header, decided, scratch, results)
-                })
-            })
-        };
-
-        (Kind::Single { parameter }, Code::Single(Box::new(decide)))
-    } else {
-        let policy = policy.clone();
-        let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-            Buffers::with(|buffers| {
-                decide_multi_partition(&policy, tx, parameters, buffers, |decided, hits, scratch| {
-                    if let Some(hits) = hits {
-                        decided.count(&policy, hits);
-                    }
-                    write_response(&policy.outputs, &header, decided, scratch, results)
-                })
-            })
-        };
-
-        (Kind::Multi, Code::Multi(Box::new(decide)))
-    };
+    let (kind, code) = procedure_code(policy, move |policy, mut tx, event, buffers, results| {
+        let submitted = Submitted { event, row: None, refusal: None, needs_id: true };
+        decide(policy, &mut tx, submitted, buffers, |decided, hits, scratch| {
+            if let Some(hits) = hits {
+                let StoredDecision { event, decided_us, evaluation, .. } = &decided.decision;
+                policy.count(policy.customer(event), *decided_us, evaluation.outcome, hits);
+            }
+            write_response(&policy.outputs, &header, decided, scratch, results);
+        })
+    });
 
     let mut procedure = Procedure::new(&policy.trigger.procedure, policy.event.fields().to_vec(), kind, code);
     procedure.prepared_parameters =
@@ -78,22 +64,35 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     procedure.with_footprint(move |ring, parameters| policy.footprint(ring, parameters))
 }
 
-/// Returns the first rule that matches. Most events fail the precondition and never reach this function.
-#[inline(never)]
-fn evaluate_first_match(
-    logic: &RuleLogic,
-    event: &[Value],
-    at_us: i64,
-    inputs: &StoreInputs<'_>,
-) -> Option<usize> {
-    let observations = logic.program.observe(event, at_us, inputs);
-    if observations.exceed_scan_limit() {
-        inputs.request_window_wait();
-    }
+/// Returns the partitioning and code of a procedure that decodes an event of `policy` and passes it to `work`.
+pub(super) fn procedure_code(
+    policy: &Arc<Policy>,
+    work: impl Fn(&Policy, AnyTx<'_, '_>, Event, &mut Buffers, &mut Results<'_>) -> Result<(), Abort>
+    + Send
+    + Sync
+    + 'static,
+) -> (Kind, Code) {
+    let shared = policy.clone();
+    let run = move |tx: AnyTx<'_, '_>, parameters: &[u8], results: &mut Results<'_>| {
+        Buffers::with(|buffers| {
+            let values = take(&mut buffers.event);
+            let event = event_parameters::read_event(
+                &shared.event,
+                &shared.trigger,
+                parameters,
+                tx.now_us(),
+                values,
+            )?;
+            work(&shared, tx, event, buffers, results)
+        })
+    };
 
-    let first =
-        evaluation::evaluate_conditions(logic, event, at_us, &observations, &mut |_| false).hits().next()?;
-    Some(logic.rule_position(first))
+    if policy.trigger.routing.is_single_partition {
+        let code = Code::Single(Box::new(move |tx, bytes, results| run(AnyTx::Single(tx), bytes, results)));
+        (Kind::Single { parameter: policy.event.home }, code)
+    } else {
+        (Kind::Multi, Code::Multi(Box::new(move |tx, bytes, results| run(AnyTx::Multi(tx), bytes, results))))
+    }
 }
 
 /// Returns the response row for a caller whose deadline has passed, without evaluating or storing anything.
@@ -132,142 +131,119 @@ pub(super) fn response_row(
     outputs.response_columns().map(|(_, field)| value(field)).collect()
 }
 
-/// Decides an event in a single partition. The decision is passed to `respond` by reference because it is
-/// costly to move.
-fn decide_single_partition(
-    policy: &Policy,
-    tx: &mut Tx<'_>,
-    parameters: &[u8],
-    buffers: &mut Buffers,
-    respond: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
-) -> Result<(), Abort> {
-    let mut event = event_parameters::read_event(
-        &policy.event,
-        &policy.trigger,
-        parameters,
-        tx.now_us(),
-        take(&mut buffers.event),
-    )?;
-
-    // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
-    if let Some(stored) = check_retry(policy, tx, &event)? {
-        respond(&stored, &mut buffers.text);
-        return Ok(());
-    }
-
-    event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let id = id_for(policy, tx, &event);
-    let now_us = tx.now_us();
-    let mut hits = Positions::new();
-
-    // Evaluate before writing, so that the event does not appear in its own history.
-    let mut decided = IdentifiedDecision {
-        id,
-        decision: assess(policy, Stores::from_transaction(tx), event, &mut hits, buffers)?,
-    };
-
-    let checkpoint = tx.checkpoint();
-    let mut stores = [tx.store_mut()];
-    let mut partitions = Partitions::one(&mut stores, &policy.sources, now_us, checkpoint);
-    persist(policy, &mut partitions, &decided, &hits, &mut buffers.text)?;
-
-    // Statistics cannot be rolled back, so count only after every write has succeeded.
-    decided.count(policy, &hits);
-    tx.decided(decided.for_counters(&hits));
-    respond(&decided, &mut buffers.text);
-    buffers.reclaim(&mut decided);
-
-    Ok(())
+/// An event and the caller's instructions for it.
+pub(super) struct Submitted<'e> {
+    pub(super) event: Event,
+    /// See [`OtherColumns::given`].
+    pub(super) row: Option<RowRef<'e>>,
+    /// The reason for which the caller has already rejected the event.
+    pub(super) refusal: Option<&'static str>,
+    /// Whether the caller needs an ID even if the decision is not stored.
+    pub(super) needs_id: bool,
 }
 
-/// Decides an event without counting it. Unless the event is a retry, `respond` also receives the rule hits.
-pub(super) fn decide_multi_partition(
-    policy: &Policy,
-    tx: &mut MultiTx<'_>,
-    parameters: &[u8],
+/// Decides an event, without adding it to the policy's statistics.
+///
+/// `respond` receives the decision by reference, because it is costly to move. It also receives the indexes of
+/// the matched rules, or `None` if the event is a retry. Every write has succeeded by then.
+#[inline]
+pub(super) fn decide<'p, T>(
+    policy: &'p Policy,
+    tx: &mut AnyTx<'_, '_>,
+    Submitted { mut event, row, refusal, needs_id }: Submitted<'_>,
     buffers: &mut Buffers,
-    respond: impl FnOnce(&IdentifiedDecision<'_>, Option<&[u16]>, &mut String),
-) -> Result<(), Abort> {
-    let mut event = event_parameters::read_event(
-        &policy.event,
-        &policy.trigger,
-        parameters,
-        tx.now_us(),
-        take(&mut buffers.event),
-    )?;
+    respond: impl FnOnce(&IdentifiedDecision<'p>, Option<&[u16]>, &mut String) -> T,
+) -> Result<T, Abort> {
+    let partitions = Partitions::of(tx, &policy.sources);
+    let now_us = partitions.now_us;
+    let home = home_partition(&policy.event, &partitions, &event)?;
 
-    let home = home_partition(&policy.event, tx, &event)?;
-    if let Some(stored) = check_retry_everywhere(policy, tx, home, &event)? {
-        respond(&stored, None, &mut buffers.text);
-        return Ok(());
+    // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
+    if let Some(earlier) = check_retry(policy, &partitions, home, &event)? {
+        return Ok(respond(&earlier, None, &mut buffers.text));
     }
 
-    event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let id = id_for(policy, &mut tx.partition(home), &event);
+    event_parameters::resolve_time(&policy.event, &mut event, now_us)?;
+    let id = event.id.or_else(|| policy.event.result_columns.is_none().then(|| new_id(policy, tx, home)));
+
+    // Evaluate before writing, so that the event does not appear in its own history.
+    let mut partitions = Partitions::of(tx, &policy.sources);
     let mut hits = Positions::new();
+    let decision = match refusal {
+        Some(reason) => refused(policy, event, reason, now_us, buffers),
+        None => {
+            let held = partitions.held_stores();
+            assess(policy, partitions.stores_for(home, &held), event, &mut hits, buffers)?
+        }
+    };
 
-    let mut partitions = Partitions::all(tx, &policy.sources);
-    let held = partitions.held_stores();
-    let stores = partitions.stores_for(home, &held);
-    let mut decided = IdentifiedDecision { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
-    drop(held);
-    persist(policy, &mut partitions, &decided, &hits, &mut buffers.text)?;
+    let result = unflagged::record(policy, partitions.store_mut(home), &decision)?;
+    let mut decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };
+    if result.is_some() && needs_id {
+        decided.decision.extras.reference = Some(unflagged::reference(policy, &decided.decision));
+    }
+    if result.is_none() && id.is_none() {
+        // The row must lead to its decision, unless the transaction has decided an equal event before.
+        decided.id = unflagged::derived_id(policy, &decided.decision);
+        if policy.decision_row(partitions.store(home), &decided.id).is_some() {
+            decided.id = new_id(policy, tx, home);
+            partitions = Partitions::of(tx, &policy.sources);
+        }
+    }
 
-    tx.decision = decided.for_counters(&hits);
-    respond(&decided, Some(&hits), &mut buffers.text);
+    let columns = OtherColumns { given: row, result };
+    persist(policy, &mut partitions, home, &decided, &hits, columns, &mut buffers.text)?;
+    tx.decided(decided.for_counters(&hits));
+
+    let response = respond(&decided, Some(&hits), &mut buffers.text);
     buffers.reclaim(&mut decided);
-    Ok(())
+    Ok(response)
 }
 
 /// Returns the partition that stores an event.
+#[inline]
 pub(super) fn home_partition(
     table: &EventTable,
-    tx: &MultiTx<'_>,
+    partitions: &Partitions<'_, '_>,
     event: &Event,
 ) -> Result<usize, ParameterError> {
-    let partition = tx.ring().partition_of_value(&event.values[table.home]).map(usize::from);
-    partition.ok_or_else(|| ParameterError::value(&table.names[table.home], table.home, "must not be NULL"))
+    match &event.values[table.home] {
+        Value::Null => Err(ParameterError::value(&table.names[table.home], table.home, "must not be NULL")),
+        key => Ok(partitions.index_of(key)),
+    }
 }
 
-/// Returns the decision ID for a new event.
-fn id_for(policy: &Policy, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
-    event.id.unwrap_or_else(|| {
-        let id = random_id(tx);
-        policy.prefetch_decision(tx.store(), &id);
-        id
-    })
+/// Returns a random ID for a decision in partition `home`.
+fn new_id(policy: &Policy, tx: &mut AnyTx<'_, '_>, home: usize) -> DecisionId {
+    let id = match tx {
+        AnyTx::Single(tx) => random_id(tx),
+        AnyTx::Multi(tx) => random_id(&mut tx.partition(home)),
+    };
+
+    policy.prefetch_decision(Partitions::of(tx, &policy.sources).store(home), &id);
+    id
 }
 
-/// Returns the stored decision if the event is a retry.
+/// Returns the earlier decision if the event is a retry. Fails if a different event has its ID.
 #[inline]
 pub(super) fn check_retry(
     policy: &Policy,
-    tx: &mut Tx<'_>,
-    event: &Event,
-) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let now_us = tx.now_us();
-    let store = tx.store();
-    let row = event.id.and_then(|id| policy.decision_row(store, &id));
-    row.map(|row| previous_decision(&policy.event, event, store, row, now_us)).transpose()
-}
-
-/// Like [`check_retry`], but also fails if an event in another partition than `home` has the ID.
-pub(super) fn check_retry_everywhere(
-    policy: &Policy,
-    tx: &mut MultiTx<'_>,
+    partitions: &Partitions<'_, '_>,
     home: usize,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let Some(id) = event.id else { return Ok(None) };
-    let partitions = Partitions::all(tx, &policy.sources);
-    let candidates = decision_ids::locate(policy, &partitions, &id);
+    let Some((id, position)) = event.id.zip(policy.event.id) else { return Ok(None) };
+    let candidates = decision_ids::locate(policy, partitions, &id);
     if candidates.is_empty() {
         return Ok(None);
     }
 
     let find = |partition: usize| {
         let store = partitions.store(partition);
-        Some((store, policy.decision_row(store, &id)?))
+        match policy.decision_row(store, &id) {
+            Some(row) => Some(StoredDecision::from_row(row, store).map(StoredDecision::into_owned)),
+            None => unflagged::find_by_event_id(policy, store, &event.values[position]).transpose(),
+        }
     };
 
     // A retry has the same key, so it is found at home without involving another partition.
@@ -276,19 +252,17 @@ pub(super) fn check_retry_everywhere(
         found = partitions.require(candidates).iter().map(usize::from).find_map(find);
     }
 
-    found
-        .map(|(store, row)| previous_decision(&policy.event, event, store, row, partitions.now_us))
-        .transpose()
+    let Some(earlier) = found.transpose()? else { return Ok(None) };
+    let decision = previous_decision(&policy.event, event, earlier, partitions.now_us)?;
+    Ok(Some(Box::new(IdentifiedDecision { id, decision })))
 }
 
 fn previous_decision(
     event_table: &EventTable,
     event: &Event,
-    store: &Store,
-    row: DecisionRow<'_>,
+    mut stored: StoredDecision<'static>,
     now_us: i64,
-) -> Result<Box<IdentifiedDecision<'static>>, Abort> {
-    let mut stored = StoredDecision::from_row(row, store)?.into_owned();
+) -> Result<StoredDecision<'static>, Abort> {
     let values = stored.event_for(event_table);
 
     let parameter_count = event_table.parameters.len();
@@ -324,7 +298,7 @@ fn previous_decision(
 
     // Response fields refer to the event's values by their position in the current layout.
     stored.event = values;
-    Ok(Box::new(IdentifiedDecision { id: id_of(row.id()), decision: stored }))
+    Ok(stored)
 }
 
 #[inline(always)]
@@ -350,6 +324,23 @@ fn new_decision<'a>(
     }
 }
 
+/// Returns the decision on an event that the calling procedure has rejected.
+fn refused<'p>(
+    policy: &'p Policy,
+    event: Event,
+    reason: &str,
+    now_us: i64,
+    buffers: &mut Buffers,
+) -> StoredDecision<'p> {
+    let mut reasons = take(&mut buffers.reasons);
+    reasons.clear();
+    reasons.push(reason);
+
+    let evaluation = evaluation::without_rules(evaluation::REFUSE, Outcome::Reject, reasons);
+    let extras = DecisionExtras { is_refusal: true, ..DecisionExtras::default() };
+    new_decision(policy, event, evaluation, Vec::new(), extras, now_us)
+}
+
 /// Evaluates the active and shadow rules without writing. `counted` receives the indexes of the matched rules
 /// that are not muted.
 #[inline(always)]
@@ -366,6 +357,13 @@ pub(super) fn assess<'p>(
     inputs.require_indexes(&policy.trigger.routing)?;
 
     let Stores { home, now_us, .. } = stores;
+    if let Some(outcome) = unflagged::outcome_without_match(policy)
+        && !policy.logic.program.may_match(event.at_us, &inputs)
+    {
+        let evaluation = evaluation::without_rules(&policy.logic.otherwise, outcome, Texts::default());
+        return Ok(new_decision(policy, event, evaluation, Vec::new(), DecisionExtras::default(), now_us));
+    }
+
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
@@ -374,8 +372,6 @@ pub(super) fn assess<'p>(
     }
 
     let extras = DecisionExtras {
-        import: None,
-        labels: Vec::new(),
         muted: hits.muted.iter().map(|hit| Cow::from(&policy.logic.rules[usize::from(*hit)].name)).collect(),
         computed: policy.logic.computed_values(&event.values, event.at_us, &buffers.observations)?,
         row_values: row_values(&policy.sources, home, &inputs),
@@ -383,6 +379,7 @@ pub(super) fn assess<'p>(
             .shadow
             .as_ref()
             .map(|shadow| evaluate_shadow(shadow, stores, &event.values, event.at_us)),
+        ..DecisionExtras::default()
     };
 
     // Storing the observations lets the decision be explained after the data has changed.
@@ -453,34 +450,43 @@ fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) ->
     values
 }
 
-/// Writes a decision and all its side effects.
+/// Writes an event's row, its decision and all side effects.
+#[inline]
 fn persist(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
+    home: usize,
     decided: &IdentifiedDecision<'_>,
     hits: &[u16],
+    columns: OtherColumns<'_>,
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let IdentifiedDecision { id, decision } = decided;
-    let home = partitions.index_of(&decision.event[policy.event.home]);
+    let now_us = partitions.now_us;
 
     // Newer decisions are reevaluated before and after the insert, to isolate the effect of this event.
     let later_decisions = late_events::later_decisions(policy, partitions, home, decision)?;
 
-    let mut tx = partitions.at(home);
-    output_rows::insert_row(&mut tx, policy.event.table, &policy.event.column_sources, decided, scratch)?;
+    output_rows::insert_event(&policy.event, partitions.store_mut(home), now_us, decided, columns, scratch)?;
     if let Some((stream, column_sources)) = &policy.outputs.publish {
-        output_rows::insert_row(&mut tx, *stream, column_sources, decided, scratch)?;
+        output_rows::insert_row(&mut partitions.at(home), *stream, column_sources, decided, scratch)?;
     }
 
-    policy.insert_decision(partitions, home, id, decision)?;
+    if columns.result.is_some() {
+        // No rule has matched, so there is nothing else to write.
+        decision_ids::record(policy, partitions, home, id, decision)?;
+    } else {
+        policy.insert_decision(partitions, home, id, decision)?;
+        late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
 
-    // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
-    let mut tx = partitions.at(home);
-    output_rows::set_timers(policy, &mut tx, id)?;
-    output_rows::queue_review(policy, &mut tx, home, decided)?;
-    late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
-    side_effects::apply(policy, partitions, decided, hits)?;
+        if !decision.extras.is_refusal {
+            // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
+            let mut tx = partitions.at(home);
+            output_rows::set_timers(policy, &mut tx, id)?;
+            output_rows::queue_review(policy, &mut tx, home, decided)?;
+            side_effects::apply(policy, partitions, decided, hits)?;
+        }
+    }
 
     // Delivery can restart the transaction, so it must precede the counting of the decision.
     partitions.deliver_copies()
@@ -508,11 +514,6 @@ fn write_response(
 }
 
 impl IdentifiedDecision<'_> {
-    /// Records the decision in the policy's statistics.
-    fn count(&self, policy: &Policy, hits: &[u16]) {
-        policy.count(&self.decision.event, self.decision.decided_us, self.decision.evaluation.outcome, hits);
-    }
-
     /// Summarizes the decision for procedure statistics. `hits` holds the indexes of the matched rules that
     /// are not muted.
     #[inline(always)]
@@ -526,24 +527,6 @@ impl IdentifiedDecision<'_> {
             score: evaluation.score.map_or(0, |score| score.max(0) as u16 * 10),
             hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
         }
-    }
-}
-
-impl RuleEvaluator for Policy {
-    fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort> {
-        let inputs = StoreInputs::new(&self.sources, Stores::from_transaction(tx), event);
-        if !self.logic.program.may_match(at_us, &inputs) {
-            return Ok(None);
-        }
-
-        let first =
-            budget::limit(budget::EVENT_STEPS, || evaluate_first_match(&self.logic, event, at_us, &inputs));
-        let first = first.map_err(|error| Abort::User(error.to_string()))?;
-
-        Ok(first.map(|rule| {
-            let action = self.logic.rules[rule].action.as_ref();
-            RuleHit { rule, outcome: action.map_or(Outcome::None, |action| self.logic.outcome(action)) }
-        }))
     }
 }
 

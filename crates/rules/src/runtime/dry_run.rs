@@ -18,9 +18,8 @@ use std::sync::Arc;
 use tollgate_cel::{Observations, budget};
 use tollgate_procedures::{
     abort::Abort,
-    procedure::{Code, Kind, Procedure},
+    procedure::Procedure,
     results::{Results, TableHeader},
-    transaction::{MultiTx, Tx},
 };
 use tollgate_schema::types::VARCHAR_DEFAULT;
 
@@ -40,30 +39,15 @@ impl Trigger {
 /// Builds the dry-run counterpart of a policy's `decision` procedure.
 pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure {
     let name = policy.trigger.dry_run_procedure();
+    let (kind, code) = decide::procedure_code(policy, |policy, mut tx, event, _, results| {
+        let partitions = Partitions::of(&mut tx, &policy.sources);
+        let home = decide::home_partition(&policy.event, &partitions, &event)?;
+        let stored = decide::check_retry(policy, &partitions, home, &event)?;
+        respond(policy, partitions.stores_for(home, &partitions.held_stores()), event, stored, results)
+    });
+
     let routed = policy.clone();
-    let policy = policy.clone();
-
-    let read = |policy: &Policy, parameters: &[u8], now_us| {
-        event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())
-    };
-
-    let code = if decision.kind == Kind::Multi {
-        Code::Multi(Box::new(move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-            let event = read(&policy, parameters, tx.now_us())?;
-            let home = decide::home_partition(&policy.event, tx, &event)?;
-            let stored = decide::check_retry_everywhere(&policy, tx, home, &event)?;
-            let partitions = Partitions::all(tx, &policy.sources);
-            respond(&policy, partitions.stores_for(home, &partitions.held_stores()), event, stored, results)
-        }))
-    } else {
-        Code::Single(Box::new(move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-            let event = read(&policy, parameters, tx.now_us())?;
-            let stored = decide::check_retry(&policy, tx, &event)?;
-            respond(&policy, Stores::from_transaction(tx), event, stored, results)
-        }))
-    };
-
-    let mut procedure = Procedure::new(&name, decision.parameters.clone(), decision.kind, code).read_only();
+    let mut procedure = Procedure::new(&name, decision.parameters.clone(), kind, code).read_only();
     procedure.reads_tables = decision.reads_tables.clone();
     procedure.is_bounded = decision.is_bounded;
     procedure.prepared_parameters.clone_from(&decision.prepared_parameters);

@@ -8,7 +8,7 @@ use crate::model::{
 use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take};
 use tollgate_cel::{Missing, Observations, RuleInputs, Truth, budget};
-use tollgate_procedures::abort::Abort;
+use tollgate_procedures::{abort::Abort, transaction::Outcome};
 use tollgate_schema::value::Value;
 
 /// The indexes of the rules that matched.
@@ -91,7 +91,7 @@ fn evaluate_rules<'p>(
 /// Evaluates the conditions. An adverse rule that overflows counts as a match, so that a huge amount cannot
 /// bypass a limit.
 #[inline(always)]
-pub(crate) fn evaluate_conditions(
+fn evaluate_conditions(
     logic: &RuleLogic,
     event: &[Value],
     at_us: i64,
@@ -121,6 +121,26 @@ pub(crate) fn fallback<'p>(logic: &'p RuleLogic, reason: &str) -> Evaluation<'p>
         coverage: 0,
         rules: Vec::new(),
         reasons: Texts::from_iter([reason]),
+        advice: Texts::default(),
+        customer: None,
+    }
+}
+
+/// The action of an event that the calling procedure has rejected.
+pub const REFUSE: &str = "REFUSE";
+
+/// Returns a result that no rule has contributed to.
+#[inline]
+pub(super) fn without_rules(action: &str, outcome: Outcome, reasons: Texts) -> Evaluation<'_> {
+    Evaluation {
+        outcome,
+        action: Cow::from(action),
+        score: None,
+        level: None,
+        severity: None,
+        coverage: 100,
+        rules: Vec::new(),
+        reasons,
         advice: Texts::default(),
         customer: None,
     }

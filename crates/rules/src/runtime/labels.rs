@@ -8,6 +8,7 @@ use super::{
     ledgers, orphans, retention,
     stored_decision::{IdentifiedDecision, LabelRecord, StoredDecision},
     system_tables::{self, Partitions},
+    unflagged::{self, EventRows, Reference},
 };
 use crate::model::{
     ColumnSource, DataSources, DecisionId, EventTable, HistoryPath, LedgerKind, Policies, Policy, PolicyName,
@@ -42,7 +43,7 @@ use tollgate_storage::{
 message! {
     /// A label for one event.
     struct EventLabel {
-        /// The event ID supplied by the caller.
+        /// The event ID supplied by the caller. If events have none, this is the ID of the decision.
         id: String,
         /// The label, or `None` to remove it.
         label: Option<String>,
@@ -88,9 +89,13 @@ impl EventLabel {
     }
 
     fn parse_key(&self, policy: &Policy) -> Result<Option<Value>, Abort> {
-        let key = self.key.as_ref().map(|key| match policy.sources.entities.first() {
-            Some(entity) => entity.key(key),
-            None => Err(Abort::user(format!("{} has no entities; omit the key", policy.id.full_name))),
+        let reference =
+            Reference::parse(&self.id).filter(|reference| reference.policy == policy.id.full_name);
+        let key = self.key.as_deref().or(reference.map(|reference| reference.key)).map(|key| {
+            match policy.sources.entities.first() {
+                Some(entity) => entity.key(key),
+                None => Err(Abort::user(format!("{} has no entities; omit the key", policy.id.full_name))),
+            }
         });
         key.transpose()
     }
@@ -255,7 +260,7 @@ pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort>
     let named = |name| policy.event.label_columns.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     let column = name.map_or(policy.event.label, |name| Some(named(name)?.1));
     if let Some(column) = column
-        && policy.event.id.is_some()
+        && policy.event.is_identified()
     {
         return Ok(column);
     }
@@ -313,11 +318,10 @@ fn apply_label(
 
     let mut found = Vec::new();
     for home in partitions.require(label.locate(policy, partitions)?).iter().map(usize::from) {
-        let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
-        if let Some(known) = known
+        if let Some((known, row)) = find_decision(policy, partitions.store(home), &label.id, &id)?
             && key.as_ref().is_none_or(|key| *key == known.decision.event[policy.home()])
         {
-            found.push((home, known));
+            found.push((home, known, row));
         }
     }
 
@@ -326,7 +330,11 @@ fn apply_label(
     }
 
     let mut is_known = false;
-    for (home, known) in found {
+    for (home, known, row) in found {
+        if let Some(row) = row {
+            unflagged::store_decision(policy, partitions, home, row, &known)?;
+        }
+
         let delayed = label.delay_us.map(|delay_us| known.decision.at_us.saturating_add(delay_us));
         let known_us = if label.label.is_some() { label.known_us.or(delayed) } else { None };
         is_known |=
@@ -334,6 +342,30 @@ fn apply_label(
     }
 
     Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
+}
+
+/// Finds the decision that a user names by `text`, which yields `id`. If the decision is not stored, this also
+/// returns the row that records it.
+fn find_decision(
+    policy: &Policy,
+    store: &Store,
+    text: &str,
+    id: &DecisionId,
+) -> Result<Option<(IdentifiedDecision<'static>, Option<RowBuf>)>, Abort> {
+    let stored = |id| {
+        let known = system_tables::decision_in(&policy.event, &policy.sources, store, id)?;
+        Ok(known.map(|known| (known, None)))
+    };
+
+    let rows = policy.event.result_columns.and_then(|_| EventRows::new(policy, store.catalog()));
+    let Some(rows) = rows else { return stored(id) };
+    let Some(row) = rows.find_by_text(store, text) else { return stored(id) };
+
+    let id = rows.decision_id(row.as_ref());
+    match rows.decision(row.as_ref(), store)? {
+        Some(decision) => Ok(Some((IdentifiedDecision { id, decision: decision.into_owned() }, Some(row)))),
+        None => stored(&id),
+    }
 }
 
 /// Labels an event in one partition. Returns whether the event exists there.
@@ -572,6 +604,15 @@ pub fn event_row(
     let id = event_table.id.and_then(|id| Some((event_table.column_of(id)?, decision.event.get(id)?)));
     let has_id =
         |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
+
+    // Without an ID, only the arrival time distinguishes the rows of simultaneous events.
+    if let (None, Some(columns)) = (id, event_table.result_columns) {
+        let arrival = Value::Timestamp(decision.decided_us);
+        let has_arrival = |row: RowRef<'_>| record::column_value(table, row, columns.arrival) == arrival;
+        if let Some(row) = find_row(event_table, store, &decision.event, Some(decision.at_us), has_arrival)? {
+            return Ok(Some(row));
+        }
+    }
 
     let found = find_row(event_table, store, &decision.event, Some(decision.at_us), has_id)?;
     if found.is_some() || id.is_none() {

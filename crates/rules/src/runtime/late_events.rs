@@ -77,8 +77,8 @@ pub(crate) fn later_decisions(
             continue;
         };
 
-        // No rules evaluated an imported event, so it has no decision to revise.
-        if decided.decision.extras.import.is_some() {
+        // No rules evaluated an imported or refused event, so it has no decision to revise.
+        if decided.decision.extras.import.is_some() || decided.decision.extras.is_refusal {
             continue;
         }
 

@@ -36,3 +36,4 @@ pub mod stored_decision;
 pub mod suppression;
 pub mod system_tables;
 pub mod timers;
+pub mod unflagged;

@@ -30,8 +30,9 @@ pub(super) fn is_marked(store: &Store, events: &str) -> bool {
 pub fn record_edits(store: &mut Store, now_us: i64) -> Result<(), Abort> {
     while let Some(table) = store.take_edited_table() {
         let name = store.catalog().table(table).name.clone();
-        let tables = SystemTables::new(store.catalog());
-        mark(store, &tables, &name, now_us)?;
+        if !is_marked(store, &name) {
+            mark(store, &SystemTables::new(store.catalog()), &name, now_us)?;
+        }
     }
 
     Ok(())

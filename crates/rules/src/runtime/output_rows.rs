@@ -1,14 +1,21 @@
 //! Writes the rows that follow from a decision: events, stream rows, alerts, timers and reviews.
 
 use super::{cases, cells::ListFormat, retention, stored_decision::IdentifiedDecision};
-use crate::model::{ColumnSource, DecisionId, FollowUp, OutputField, Outputs, Policy, ReviewState};
+use crate::model::{
+    ColumnSource, DecisionId, EventTable, FollowUp, OutputField, Outputs, Policy, ReviewState,
+};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateTimers},
     transaction::Tx,
 };
-use tollgate_schema::value::Value;
-use tollgate_storage::{KeyCheck, dynamic, typed::Access};
+use tollgate_schema::{
+    catalog::TableId,
+    record::{ColumnWriter, RowError, value_at},
+    row::RowRef,
+    value::Value,
+};
+use tollgate_storage::{KeyCheck, Store, dynamic, typed::Access};
 
 pub(crate) fn alert(
     outputs: &Outputs,
@@ -19,29 +26,84 @@ pub(crate) fn alert(
     insert_row(tx, *stream, column_sources, decided, &mut String::new())
 }
 
-pub fn insert_row(
+pub(super) fn insert_row(
     tx: &mut Tx<'_>,
-    table: u16,
+    table: TableId,
     column_sources: &[ColumnSource],
     decided: &IdentifiedDecision<'_>,
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let now_us = tx.now_us();
     Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, KeyCheck::Full, |position, column| {
-        match column_sources.get(position) {
-            Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
-            Some(&ColumnSource::Output(OutputField::Computed(key, column_type))) => {
-                match decided.decision.computed_value(key, column_type) {
-                    Value::Null => column.put_default(now_us),
-                    value => column.put_value(&value),
-                }
+        put_column(column_sources.get(position), decided, now_us, scratch, column)
+    })?)
+}
+
+/// The values in an event's row that come from neither the event nor its decision.
+#[derive(Clone, Copy, Default)]
+pub struct OtherColumns<'r> {
+    /// The row that a compiled procedure passed. Its values replace the defaults.
+    pub(super) given: Option<RowRef<'r>>,
+    /// The result of a decision that is not stored.
+    pub(super) result: Option<i32>,
+}
+
+/// Inserts the row of a decided event.
+#[inline]
+pub fn insert_event(
+    event: &EventTable,
+    store: &mut Store,
+    now_us: i64,
+    decided: &IdentifiedDecision<'_>,
+    other: OtherColumns<'_>,
+    scratch: &mut String,
+) -> Result<(), Abort> {
+    let decision = &decided.decision;
+    let is_declined = decision.evaluation.outcome.is_declined() && !decision.extras.is_refusal;
+    let replaced = if is_declined { &event.declined_values[..] } else { &[] };
+
+    Ok(dynamic::insert_columns(store, event.table, now_us, KeyCheck::Full, |position, writer| {
+        if let Some((_, value)) = replaced.iter().find(|(column, _)| *column == position) {
+            return writer.put_value(value);
+        }
+
+        let source = event.column_sources.get(position).filter(|source| **source != ColumnSource::Default);
+        match (source, event.result_columns, other.given) {
+            (None, Some(columns), _) if position == columns.arrival => {
+                writer.put_value(&Value::Timestamp(now_us))
             }
-            Some(ColumnSource::Output(field)) => {
-                decided.output_cell(*field, ListFormat::Text, scratch).put_into(*field, column)
+            (None, Some(columns), _) if position == columns.result => writer.put_value(&other.result.into()),
+            // The procedure was compiled without the columns that were added later.
+            (None, _, Some(row)) if writer.column.added == 0 => {
+                let value = value_at(row, event.slots[position], writer.column.column_type);
+                writer.put_value(&value)
             }
-            Some(ColumnSource::Default) | None => column.put_default(now_us),
+            _ => put_column(source, decided, now_us, scratch, writer),
         }
     })?)
+}
+
+#[inline(always)]
+fn put_column(
+    source: Option<&ColumnSource>,
+    decided: &IdentifiedDecision<'_>,
+    now_us: i64,
+    scratch: &mut String,
+    writer: ColumnWriter<'_>,
+) -> Result<(), RowError> {
+    match source {
+        Some(ColumnSource::Value(value)) => writer.put_value(&decided.decision.event[*value]),
+        Some(&ColumnSource::Output(OutputField::Computed(key, column_type))) => {
+            match decided.decision.computed_value(key, column_type) {
+                Value::Null => writer.put_default(now_us),
+                value => writer.put_value(&value),
+            }
+        }
+        Some(ColumnSource::Output(field)) => {
+            decided.output_cell(*field, ListFormat::Text, scratch).put_into(*field, writer)
+        }
+        Some(ColumnSource::Default) | None => writer.put_default(now_us),
+    }
 }
 
 pub(crate) fn set_timers(policy: &Policy, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {

@@ -7,11 +7,11 @@ mod encoding;
 mod layout;
 mod outline;
 
-pub(crate) use layout::Layout;
 pub use layout::Layouts;
+pub(crate) use layout::{Layout, add_layout};
 pub use outline::DecisionOutline;
 
-use crate::model::{DecisionId, Evaluation, EventTable, Ruleset};
+use crate::model::{DecisionId, Evaluation, EventTable, Ruleset, hex};
 use encoding::{Fields, put_bytes, put_integer, put_number, put_optional, put_texts, put_value};
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
@@ -60,6 +60,11 @@ pub struct DecisionExtras<'a> {
     pub import: Option<ImportOrigin>,
     /// The event's labels in order of arrival, starting with the first that had a time or was imported.
     pub labels: Vec<LabelRecord<'a>>,
+    /// Whether the calling procedure rejected the event. No rules have evaluated it.
+    pub is_refusal: bool,
+    /// Set if the decision comes from its event's row, and so has no observations. Users see this
+    /// [reference](super::unflagged::Reference) in place of the decision ID.
+    pub reference: Option<String>,
 }
 
 /// The origin of an imported event. Values compare in import order.
@@ -169,6 +174,11 @@ impl StoredDecision<'_> {
         table.columns.chunks(HASH_BYTES).enumerate().map(value).collect()
     }
 
+    /// Returns the ID by which users know the decision.
+    pub fn public_id(&self, id: &DecisionId) -> String {
+        self.extras.reference.clone().unwrap_or_else(|| hex(id))
+    }
+
     pub fn has_muted(&self, rule: &str) -> bool {
         self.extras.muted.iter().any(|muted| muted == rule)
     }
@@ -255,7 +265,8 @@ impl StoredDecision<'_> {
             customer: evaluation.customer.map(owned),
         };
 
-        let DecisionExtras { muted, row_values, shadow, computed, import, labels } = self.extras;
+        let DecisionExtras { muted, row_values, shadow, computed, import, labels, is_refusal, reference } =
+            self.extras;
         let muted = all_owned(muted);
         let labels = labels.into_iter().map(LabelRecord::into_owned).collect();
         let shadow = shadow.map(|ShadowEvaluation { ruleset, outcome, action, rules }| ShadowEvaluation {
@@ -275,7 +286,16 @@ impl StoredDecision<'_> {
             columns: self.columns.into_owned().into(),
             observations: self.observations.into_owned().into(),
             evaluation,
-            extras: DecisionExtras { muted, row_values, shadow, computed, import, labels },
+            extras: DecisionExtras {
+                muted,
+                row_values,
+                shadow,
+                computed,
+                import,
+                labels,
+                is_refusal,
+                reference,
+            },
         }
     }
 
@@ -299,7 +319,7 @@ pub struct DecisionHeader<'a> {
     pub pack: Cow<'a, str>,
     pub policy: Cow<'a, str>,
     pub ruleset: Ruleset,
-    pub(crate) decided_us: i64,
+    pub decided_us: i64,
     pub at_us: i64,
     /// Slices whose concatenation is the input of [`StoredDecision::read`].
     pub parts: [&'a [u8]; 3],
@@ -427,6 +447,8 @@ impl<'a> DecisionExtras<'a> {
             && self.computed.is_empty()
             && self.import.is_none()
             && self.labels.is_empty()
+            && !self.is_refusal
+            && self.reference.is_none()
     }
 
     fn to_bytes(&self, at_us: i64) -> Vec<u8> {
@@ -477,6 +499,8 @@ impl<'a> DecisionExtras<'a> {
             out.push(record.is_imported.into());
         }
 
+        out.push(self.is_refusal.into());
+        put_optional(out, self.reference.as_deref());
         bytes
     }
 
@@ -511,6 +535,8 @@ impl<'a> DecisionExtras<'a> {
                     is_imported: fields.flag()?,
                 })
             })?,
+            is_refusal: fields.flag()?,
+            reference: fields.optional()?.map(Cow::into_owned),
         })
     }
 }
@@ -546,6 +572,8 @@ mod tests {
             observations: vec![1, 2, 3].into(),
             extras: DecisionExtras {
                 muted: vec!["rooted".into()],
+                is_refusal: true,
+                reference: Some("payments.assess:u1:1:2".to_string()),
                 import: Some(ImportOrigin { imported_us: 5, position: 1, is_adopted: true }),
                 labels: vec![
                     LabelRecord::new("label", None, 3),

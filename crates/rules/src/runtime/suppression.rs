@@ -152,11 +152,9 @@ pub(crate) fn suppress(
     call: Suppress,
 ) -> Result<SuppressionReceipt, Abort> {
     let policy = policies.find(&call.policy)?;
-    let entity = if policy.trigger.is_custom_procedure { None } else { policy.sources.entities.first() };
-    let entity = entity.ok_or_else(|| {
+    let entity = policy.sources.entities.first().ok_or_else(|| {
         Abort::user(format!(
-            "cannot suppress rules of {}: it has no entity or is called by a custom procedure; use a list \
-             in its rules instead",
+            "cannot suppress rules of {}: it has no entity; use a list in its rules instead",
             policy.id.full_name
         ))
     })?;

@@ -6,7 +6,7 @@ use super::{
     decision_ids,
     inputs::Stores,
     retention, shared_lists,
-    stored_decision::{IdentifiedDecision, StoredDecision},
+    stored_decision::{IdentifiedDecision, Layout, StoredDecision},
 };
 use crate::model::{DataSources, DecisionId, EventTable, Policy, SystemTables};
 use smallvec::SmallVec;
@@ -16,7 +16,7 @@ use tollgate_procedures::{
     builtin::tables::{TollgateLayouts, TollgateLists},
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
-    transaction::{MultiTx, Tx},
+    transaction::{AnyTx, MultiTx, Tx},
 };
 use tollgate_schema::{
     catalog::TableId, decision_tables::DecisionRow, ring::Ring, row::RowRef, types::Type, value::Value,
@@ -42,12 +42,24 @@ impl Policy {
         id: &DecisionId,
         decision: &StoredDecision<'_>,
     ) -> Result<(), Abort> {
+        self.insert_with_layout(partitions, home, id, decision, &self.layout)
+    }
+
+    /// Like [`Policy::insert_decision`], for a decision of any version.
+    pub(super) fn insert_with_layout(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        home: usize,
+        id: &DecisionId,
+        decision: &StoredDecision<'_>,
+        layout: &Layout,
+    ) -> Result<(), Abort> {
         debug_assert_eq!(*decision.columns, *self.event.columns, "the event must match the layout");
 
         let is_new = decision_ids::record(self, partitions, home, id, decision)?;
         let check = if is_new { KeyCheck::MemoryOnly } else { KeyCheck::Full };
         let store = partitions.store_mut(home);
-        self.layout.store(store, self.sources.system_tables.table_id(TollgateLayouts::ID))?;
+        layout.store(store, self.sources.system_tables.table_id(TollgateLayouts::ID))?;
 
         let now_us = decision.decided_us;
         let base_us = retention::base_us(self, decision);
@@ -66,7 +78,7 @@ impl Policy {
                     0 => writer.put_binary(|out| out.extend_from_slice(id)),
                     1 => writer.put_value(&Value::Timestamp(now_us)),
                     2 => writer.put_value(&Value::Timestamp(base_us)),
-                    3 => writer.put_value(&Value::BigInt(self.layout.id)),
+                    3 => writer.put_value(&Value::BigInt(layout.id)),
                     _ => writer.put_binary(|out| decision.write_body(out)),
                 }
             },
@@ -141,6 +153,19 @@ impl<'a, 's> Partitions<'a, 's> {
         }
     }
 
+    /// Returns the partitions of either kind of transaction.
+    #[inline]
+    pub(super) fn of(tx: &'a mut AnyTx<'_, 's>, sources: &'a DataSources) -> Self {
+        match tx {
+            AnyTx::Single(tx) => {
+                let now_us = tx.now_us();
+                let checkpoint = tx.checkpoint();
+                Partitions::one(tx.held_stores(), sources, now_us, checkpoint)
+            }
+            AnyTx::Multi(tx) => Partitions::all(tx, sources),
+        }
+    }
+
     /// Returns the number of partitions, for visiting each of them. Requires all partitions.
     pub fn count(&self) -> usize {
         self.require(self.every()).len()
@@ -207,7 +232,7 @@ impl<'a, 's> Partitions<'a, 's> {
         debug_assert_eq!(all.len(), self.stores.len(), "the stores are not those of the held partitions");
         Stores {
             home: all[self.position(home)],
-            all,
+            all: if self.ring.is_some() { all } else { &[] },
             now_us: self.now_us,
             checkpoint: self.checkpoint,
             window_limit: tollgate_cel::WINDOW_LIMIT,

@@ -40,6 +40,21 @@ pub trait Access {
     fn now_us(&self) -> i64;
 }
 
+/// A generated row type, for code that accepts a row of any table.
+pub trait TableRow {
+    /// Encodes the row and passes it to `consume`, with its table's ID. See [`Access`] for the arguments.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value is invalid for its column.
+    fn with_image<R>(
+        self,
+        tables: &[TableId],
+        now_us: i64,
+        consume: impl FnOnce(TableId, RowRef<'_>) -> R,
+    ) -> Result<R, WriteError>;
+}
+
 /// A placeholder that is replaced by the transaction timestamp when written to a `DEFAULT NOW` column.
 pub const NOW: i64 = NULL_BIGINT;
 

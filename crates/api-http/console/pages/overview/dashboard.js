@@ -22,17 +22,15 @@ const POLL_MS = 10_000;
 /** Headline amounts of this size are abbreviated. */
 const COMPACT_FROM = 100_000;
 
-/** Renders the totals for `filter`. `uncounted` names the active policies that have no stored totals. */
-export function Dashboard({ filter, isLive, uncounted }) {
+/** Renders the totals for `filter`. */
+export function Dashboard({ filter, isLive }) {
   const policies = usePolicies();
   const query = useQuery(() => readOverview(filter, filter.policy, policies), [filter], {
     pollMs: isLive ? POLL_MS : 0,
   });
   const { data } = query;
   const content = useMemo(() => h(Content, { data, filter, isLive }), [data, isLive]);
-  const notice = (name) =>
-    h(Notice, { tone: "info" }, `These totals exclude ${name}. Select it under Policy.`);
-  return html`${uncounted.map(notice)}<${Async} query=${query}>${() => content}<//>`;
+  return html`<${Async} query=${query}>${() => content}<//>`;
 }
 
 function Content({ data, filter, isLive }) {

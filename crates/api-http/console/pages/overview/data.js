@@ -12,15 +12,14 @@ const RANGES = [
   ["-90d", 90 * DAY_MS],
 ];
 const WEEK = 2;
-const ACTIVE_MS = 5000;
 
-const newest = async (policy) => (await get("/api/v1/decisions", { policy, limit: 1 })).decisions[0];
+const newest = async () => (await get("/api/v1/decisions", { limit: 1 })).decisions[0];
 
 /**
  * Chooses the initial view. Volumes can differ by orders of magnitude, so it shows one policy: the one with
  * the longest recent activity. The range is a week, unless the policy's decisions are all newer or older.
  */
-export async function readDefaults(policies) {
+export async function readDefaults() {
   const now = Date.now();
   const readPeriod = async ([, length], period) => {
     const range = { from: now - length, to: now - (RANGES[period - 1]?.[1] ?? 0) };
@@ -28,24 +27,15 @@ export async function readDefaults(policies) {
   };
   // Read this first. Otherwise a first decision could arrive after its policy had been found to have none.
   const latest = await newest();
-  const [periods, events] = await Promise.all([
-    Promise.all(RANGES.map(readPeriod)),
-    Promise.all(policies.filter((policy) => policy.activity).map((policy) => newest(fullName(policy)))),
-  ]);
+  const periods = await Promise.all(RANGES.map(readPeriod));
   const byPolicy = Map.groupBy(periods.flat(), fullName);
   const ranked = [...byPolicy].sort(([, a], [, b]) => b.length - a.length || sum(b) - sum(a));
-  const newestEvents = new Map(events.filter(Boolean).map((event) => [fullName(event), event.at]));
   const rangeOf = (policy) => {
-    if (newestEvents.has(policy)) {
-      // These events are counted on demand, so use the shortest range that has any.
-      const age = now - Date.parse(newestEvents.get(policy));
-      return age < ACTIVE_MS ? "-1m" : (RANGES.find(([, length]) => age < length) ?? RANGES[0])[0];
-    }
     const active = (byPolicy.get(policy) ?? periods.flat()).map((row) => row.period);
     return RANGES[active.some((it) => it <= WEEK) ? Math.min(Math.max(...active), WEEK) : WEEK + 1][0];
   };
-  const names = [...ranked.map(([name]) => name), ...newestEvents.keys()];
-  return { names, newestEvents, rangeOf, isEmpty: !latest && names.length === 0 };
+  const names = ranked.map(([name]) => name);
+  return { names, rangeOf, isEmpty: !latest && names.length === 0 };
 }
 
 /** Fetches the deployments and rollbacks of the policies' packs within a range, as chart markers. */

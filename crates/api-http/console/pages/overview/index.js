@@ -8,7 +8,6 @@ import { findPolicy, fullName, usePolicies } from "../../lib/policies.js";
 import { useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
 import { h, html, useRef, useState } from "../../vendor/preact.js";
-import { Activity } from "./activity.js";
 import { Dashboard } from "./dashboard.js";
 import { readDefaults } from "./data.js";
 
@@ -20,12 +19,12 @@ export default function Overview() {
   const policies = usePolicies();
   const [isPaused, setPaused] = useState(false);
   const counters = useCounters(isPaused);
-  const defaults = useDefaults(policies);
+  const defaults = useDefaults();
   if (!defaults.data || defaults.data.isEmpty) {
     return html`<${PageHeader} title="Overview" />
       <${Async} query=${defaults}>${() => h(GetStarted, { policies: counters?.policies ?? [] })}<//>`;
   }
-  const { names, newestEvents, rangeOf } = defaults.data;
+  const { names, rangeOf } = defaults.data;
   const requested = params.policy ?? names[0] ?? ALL;
   const policy = findPolicy(requested);
   const name = policy ? fullName(policy) : requested;
@@ -38,24 +37,21 @@ export default function Overview() {
   const pause = html`<${Button} icon=${isPaused ? "play" : "pause"} shortcut="p"
     onClick=${() => setPaused(!isPaused)}>${isPaused ? "Resume" : "Pause"}<//>`;
   const key = JSON.stringify(filter);
-  const content = policy?.activity
-    ? h(Activity, { key, policy, filter, isLive, counters, newestAt: newestEvents.get(name) })
-    : h(Dashboard, { key, filter, isLive, uncounted: name === ALL ? [...newestEvents.keys()] : [] });
+  const content = h(Dashboard, { key, filter, isLive });
   return html`<${PageHeader} title="Overview" subtitle=${status(counters, isPaused)}>
       <${Select} label="Policy" inline value=${name} options=${options}
         onChange=${(next) => setParams({ policy: next })} />
-      <${DateRangePicker} ...${range} onChange=${setParams}
-        presets=${policy?.activity ? ["1m", "5m", "1h", "24h", "7d"] : undefined} />
+      <${DateRangePicker} ...${range} onChange=${setParams} />
       ${!range.to && pause}
     <//>
     ${content}`;
 }
 
 /** Reads the initial view, and polls until the server has a decision. */
-function useDefaults(policies) {
+function useDefaults() {
   const [isEmpty, setEmpty] = useState(false);
   const load = async () => {
-    const defaults = await readDefaults(policies);
+    const defaults = await readDefaults();
     setEmpty(defaults.isEmpty);
     return defaults;
   };

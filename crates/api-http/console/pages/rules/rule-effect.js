@@ -30,7 +30,7 @@ export function defaultEffect(policy, { outcomes = ["review", "reject", "block"]
         .filter((name) => actions[name] === outcome),
     )[0];
   const action = find(policy.scope?.actions ?? {}) ?? find(actionsOf(policy));
-  return policy.custom_procedure ? { action } : { action, precedence };
+  return { action, precedence };
 }
 
 /** Returns the rule that a new rule precedes by default: the first one that would hide its action. */
@@ -76,7 +76,6 @@ export function RuleEffect({ policy, rule, decides, onChange, children }) {
     <${Select} label="Action" options=${options} value=${rule.action ?? ""} onChange=${setAction} />
     ${
       decides &&
-      !policy.custom_procedure &&
       rule.action &&
       html`<${Select} label="Precedence" options=${PRECEDENCES.slice(scoring ? 1 : 0)}
       value=${rule.precedence?.replace("plain", "") ?? ""}

@@ -33,17 +33,22 @@ impl Layout {
     /// Adds the layout to a partition's table of layouts, unless it is already there.
     #[inline]
     pub(crate) fn store(&self, store: &mut Store, table: TableId) -> Result<(), Abort> {
-        match find(store, table, self.id) {
-            Some(stored) if stored == self.bytes => Ok(()),
-            Some(_) => {
-                Err(Abort::user("the policy has the same hash as another; edit it and deploy it again"))
-            }
-            None => {
-                let row = [Value::BigInt(self.id), Value::Varbinary(self.bytes.clone())];
-                Ok(dynamic::insert(store, table, &row, 0)?)
-            }
+        if add_layout(store, table, self.id, &self.bytes)? {
+            return Ok(());
         }
+        Err(Abort::user("the policy has the same hash as another; edit it and deploy it again"))
     }
+}
+
+/// Adds a row to the table of layouts, unless it is already there. Returns `false` if another has its ID.
+#[inline]
+pub(crate) fn add_layout(store: &mut Store, table: TableId, id: i64, bytes: &[u8]) -> Result<bool, Abort> {
+    if let Some(stored) = find(store, table, id) {
+        return Ok(stored == bytes);
+    }
+
+    dynamic::insert(store, table, &[Value::BigInt(id), Value::Varbinary(bytes.to_vec())], 0)?;
+    Ok(true)
 }
 
 pub(super) fn write(out: &mut Vec<u8>, pack: &str, policy: &str, ruleset: Ruleset, columns: &[u8]) {

@@ -19,6 +19,8 @@ pub struct DecisionOutline<'a> {
     pub rules: SmallVec<[&'a str; 4]>,
     pub shadow_action: Option<Cow<'a, str>>,
     pub is_imported: bool,
+    /// Whether the decision was not stored when it was made.
+    pub is_from_row: bool,
     event: Vec<RawParam<'a>>,
     columns: &'a [u8],
 }
@@ -40,6 +42,7 @@ impl<'a> DecisionOutline<'a> {
             columns: header.columns,
             shadow_action: extras.shadow.map(|shadow| shadow.action),
             is_imported: extras.import.is_some(),
+            is_from_row: extras.reference.is_some(),
             event: rest.list(|fields| fields.value(header.at_us))?,
             outcome: rest.outcome()?,
             action: rest.str()?,
