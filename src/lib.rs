@@ -18,6 +18,7 @@ pub use tollgate_server as server;
 pub mod prelude {
     pub use tollgate_procedures::prelude::*;
     pub use tollgate_registry::Registry;
+    pub use tollgate_schema::{catalog::PackDef, value::Value};
     pub use tollgate_sys::allocator::Allocator;
 }
 

@@ -150,7 +150,7 @@ const checks = {
     await support.checkStates(shop.base, { "/console/entities/acct_7001": /api\/v1\/entities/ });
   },
 
-  async "search explains why metro card 4242 was declined"() {
+  async "the rule that declined metro card 4242 is found, changed and deployed"() {
     const demo = await support.demo("--cards", "4242", "--rate", "1");
     const { page, close } = await open(`${demo.base}/console/search`);
     await heading(page, "Search");
@@ -162,7 +162,28 @@ const checks = {
     await page.getByRole("region", { name: "Passed checks" }).getByText("double_tap").waitFor();
     await checkAppearance(page, "card");
     await press(page, decline.getByRole("link").first());
-    await page.waitForURL(/decisions\/ValidateEntry/);
+    await page.waitForURL(/decisions\/\w{32}/);
+
+    // The rule is tightened, backtested and deployed without leaving the console.
+    const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+    await page.evaluate(() => localStorage.setItem("tollgate.author", "ann"));
+    await region(page, "Matched rules").getByRole("link", { name: "many_stations" }).click();
+    const condition = page.getByRole("textbox", { name: "Condition" });
+    await support.write(page, condition, (await condition.textContent()).replace(">= 5", ">= 4"));
+    await button(page, "Save to draft").click();
+    await page.getByText(/^Draft .*saved/).waitFor();
+    await page.getByRole("link", { name: "Review and release" }).click();
+    await page.getByRole("row", { name: /^ACCEPT → FRAUD \d/ }).waitFor();
+    await support.saveScreenshot(page, "metro-backtest", true);
+    await button(page, "Deploy…").click();
+    await button(page.getByRole("dialog"), "Deploy").click();
+    await page.getByText("No undeployed changes").first().waitFor();
+
+    const totals = await (await fetch(`${demo.base}/api/v1/decisions/totals?group_by=rule`)).json();
+    assert.deepEqual(
+      totals.rows.map((row) => row.rule),
+      ["double_tap", "many_entries", "many_stations"],
+    );
     await close(["404"]);
     await demo.kill();
   },

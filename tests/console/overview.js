@@ -144,7 +144,7 @@ const checks = {
     await checkStates(demo.base, { "/console/": /decisions\/totals/ });
   },
 
-  async "an empty server points to Setup, and then shows taps and fraud by station"() {
+  async "an empty server points to Setup, and then shows the totals of taps"() {
     const node = await support.tollgate();
     const { page, close } = await open(`${node.base}/console/?from=-1h`);
     await page.getByRole("link", { name: "Open Setup" }).waitFor();
@@ -166,16 +166,12 @@ const checks = {
     ])
       await tap(...args);
     await poll.continue();
-    const stations = region(page, "Taps and fraud by station");
-    await stations.getByRole("row", { name: "Harvard 3 1 33.3%" }).waitFor();
-    await tap(9, 15, 1);
-    await stations.getByRole("row", { name: "Alewife 2 0 0%" }).waitFor();
-    await page.getByText("$7.50").waitFor();
-    await page.getByRole("cell", { name: "The card was unknown" }).waitFor();
+    await page.getByRole("row", { name: /^double_tap 1 / }).waitFor();
     await checkAppearance(page, "overview-metro");
-    await page.getByRole("link", { name: /^Fraud 1/ }).click();
+    await page.goto(`${node.base}/console/decisions?rule=double_tap`);
     await heading2(page, "1 decision");
-    await page.getByRole("link", { name: "entry at Harvard" }).click();
+    const [fraud] = (await node.get("/api/v1/decisions?rule=double_tap")).decisions;
+    await page.goto(`${node.base}/console/decisions/${fraud.id}`);
     await heading(page, "Blocked: Two taps in one second.");
     await region(page, "Passed checks").getByText("The card was enabled").waitFor();
     await close();

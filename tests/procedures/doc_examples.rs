@@ -14,7 +14,7 @@ fn code_blocks_match_their_sources() {
         (
             "docs/guides/stored-procedures.md",
             "rust",
-            &["examples/own_procedure.rs", "tests/procedures/custom.rs"],
+            &["examples/own_procedure.rs", "examples/transfer/main.rs", "tests/procedures/custom.rs"],
         ),
     ] {
         let code = blocks(document, language);

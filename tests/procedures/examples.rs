@@ -1,6 +1,6 @@
-//! Runs the example server that has a custom stored procedure.
+//! Runs the example servers that have custom stored procedures.
 
-use crate::support::{Server, Settings, line, stream};
+use crate::support::{Server, Settings, http, line, stream};
 use serde_json::json;
 use tollgate_client::Connection;
 use tollgate_schema::value::Value;
@@ -40,4 +40,46 @@ fn own_procedure() {
     let redeemed: Vec<_> =
         stream::rows(&server, "redemptions").iter().map(|row| row["AMOUNT"].clone()).collect();
     assert_eq!(redeemed, [json!("3.500000000000"), json!("1.500000000000")]);
+}
+
+#[test]
+fn transfer_has_everything_that_a_policy_has() {
+    let server = Server::with(&Settings::example("transfer"));
+    let post = |path: &str, body| {
+        let reply = server.post(&format!("/api/v1/{path}"), &body);
+        assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+        reply.json()
+    };
+    let get = |path: &str| http::get(server.http, &format!("/api/v1/{path}")).unwrap().json();
+    let transfer = |id: &str, cents: i64| {
+        post("procedures/Transfer", json!({ "parameters": [id, 1, 2, cents] }))["results"][0]["rows"][0]
+            .take()
+    };
+
+    post("sql", json!({ "sql": "INSERT INTO accounts VALUES (1, 100000), (2, 0)" }));
+    assert_eq!(transfer("t1", 30_000), json!(["APPROVE", "", 70_000]));
+    assert_eq!(transfer("t2", 30_000), json!(["REJECT", "Transfers exceed $500 in 24 hours", 70_000]));
+    assert_eq!(transfer("t3", 80_000), json!(["REFUSE", "Insufficient funds", 70_000]));
+
+    let retry = server.post("/api/v1/procedures/Transfer", &json!({ "parameters": ["t1", 1, 2, 30_000] }));
+    assert!(retry.status == 409 && retry.body.contains("has already decided"), "{}", retry.body);
+
+    assert_eq!(get("decisions/t2")["sentence"], "REJECT: Transfers exceed $500 in 24 hours.");
+    assert_eq!(get("decisions/t3")["sentence"], "REFUSE: Insufficient funds.");
+    assert_eq!(get("decisions?rule=daily_limit")["decisions"][0]["event"], "t2");
+    assert_eq!(get("decisions/summary")["decisions_total"], 3);
+    assert_eq!(
+        post("packs/risk/policies/limits/labels", json!({ "labels": [["t1", "fraud"]] }))["labelled"],
+        1
+    );
+
+    let rules = include_str!("../../examples/transfer/limits.toml");
+    let stricter = json!({ "files": { "limits.toml": rules.replace("50000", "35000") } });
+    post("packs/risk/shadow", stricter);
+    assert_eq!(transfer("t4", 10_000), json!(["APPROVE", "", 60_000]));
+    assert_eq!(get("decisions/t4")["shadow"]["action"], "REJECT");
+
+    let renamed = json!({ "files": { "limits.toml": rules.replace("\"limits\"", "\"other\"") } });
+    let reply = server.post("/api/v1/packs/risk", &renamed);
+    assert!(reply.body.contains("procedure Transfer calls policy risk.limits"), "{}", reply.body);
 }

@@ -1,5 +1,5 @@
-//! Tests of paginated entity histories. Metro taps have no stored decisions, but must be listed and explained
-//! in the same way as events that have a stored decision.
+//! Tests of paginated entity histories. Most metro taps have no stored decision, but must be listed and
+//! explained in the same way as events that have one.
 
 use super::{deploy_ok, text};
 use crate::support::{
@@ -68,9 +68,38 @@ fn a_tap_is_explained_by_the_taps_before_it() {
     assert_eq!(policy["outcomes"], json!({ "accept": 5, "review": 0, "reject": 0, "block": 2 }));
     assert_eq!(pluck(&policy["rules"], "hits_total"), [0, 2, 0]);
 
-    deploy_ok(&server, "transit", &[("entry.toml", &TRANSIT[0].1.replace(">= 5", ">= 9"))], None);
-    let explained = get(&server, &sixth);
-    assert_eq!((&explained["action"], &explained["judged_otherwise"]), (&json!("FRAUD"), &json!(true)));
+    // A stored decision keeps its explanation, and any other is replayed with the active rules.
+    deploy_ok(&server, "transit", &[("entry.toml", &TRANSIT[0].1.replace(">= 5", ">= 4"))], None);
+    assert_eq!(get(&server, &sixth)["sentence"], explained["sentence"]);
+    for (event, differs) in [(2, true), (3, false)] {
+        let explained = get(&server, &format!("decisions/{}", text(&history["events"][event], "id")));
+        assert_eq!(
+            (&explained["action"], &explained["judged_otherwise"]),
+            (&json!("ACCEPT"), &json!(differs))
+        );
+    }
+}
+
+#[test]
+fn an_accepted_tap_can_be_labeled() {
+    let server = metro();
+    tap(&server, 4242, 0, 1);
+    tap(&server, 4242, 5, 2);
+    call(&server, "ProcessExit", json!([4242, MORNING_MS + 6 * MINUTE_MS, 9, -1, 0]));
+
+    let id = text(&get(&server, "decisions")["decisions"][0], "id");
+    let reply = server
+        .post("/api/v1/packs/transit/policies/entry_fraud/labels", &json!({ "labels": [[id, "fraud"]] }));
+    assert_eq!(reply.json()["labelled"], 1, "{}", reply.body);
+
+    let labeled =
+        wait::until_matches(|| get(&server, "decisions?label=:fraud"), |page| page["decisions"] != json!([]));
+    assert_eq!(pluck(&labeled.expect("the label is indexed")["decisions"], "id"), [id.as_str()]);
+    assert_eq!(pluck(&get(&server, "decisions")["decisions"], "action"), ["ACCEPT"; 2]);
+    assert_eq!(pluck(&get(&server, &format!("decisions/{id}"))["rules"], "hit"), [false; 3]);
+
+    let totals = &get(&server, "decisions/totals")["rows"][0];
+    assert_eq!([&totals["count"], &totals["fraud"], &totals["amounts"][0]["amount"]], [2, 1, 500]);
 }
 
 #[test]
@@ -85,7 +114,7 @@ fn simultaneous_taps_have_distinct_ids_and_share_a_page() {
 
     for id in pluck(&history["events"], "id") {
         let explained = get(&server, &format!("decisions/{}", id.as_str().expect("an ID")));
-        assert_eq!((&explained["id"], &explained["judged_otherwise"]), (&id, &json!(false)));
+        assert!(explained["id"] == id && explained["judged_otherwise"] != true, "{explained}");
     }
 
     let rest = get(&server, &format!("decisions/about/4242?before={}", text(history, "before")));

@@ -1,5 +1,5 @@
-//! Differential test of the metro procedures against a naive oracle that uses plain maps. A million random
-//! calls, including late, duplicate, boundary and invalid taps, must produce the same results and rows.
+//! Differential test of the metro procedures against a naive oracle that uses plain maps. Up to a million
+//! random calls, including late, duplicate, boundary and invalid taps, must produce the same results and rows.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::collections::BTreeMap;
@@ -351,7 +351,7 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
             Value::TinyInt(code),
             Value::Integer(amount),
             Value::TinyInt(accept),
-            Value::Integer(_),
+            ..,
         ] = row[..]
         else {
             panic!("card_events row {row:?}")
@@ -391,9 +391,10 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
 }
 
 #[test]
-fn million_random_calls_match_the_oracle() {
+fn random_calls_match_the_oracle() {
     std::thread::scope(|scope| {
-        for seed in 0..10 {
+        let seeds = if std::env::var_os("TOLLGATE_NIGHTLY").is_some() { 10 } else { 2 };
+        for seed in 0..seeds {
             scope.spawn(move || run(100_000, seed));
         }
     });

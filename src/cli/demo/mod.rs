@@ -40,7 +40,7 @@ use tollgate_config::{Config, Listen};
 use tollgate_loadgen::{
     simulate::{
         cards::CARDS,
-        drive::{self, DriverContext, Rate, riders::COPIED_CARD},
+        drive::{self, DriverContext, Rate, riders::CLONED_CARD},
     },
     topic_reader::TopicReader,
 };
@@ -196,9 +196,9 @@ impl Demo {
 
         let mut view = View::new(began);
         let mut console = format!("the console is at http://{}/", node.http_address);
-        if self.cards >= COPIED_CARD {
-            drive::riders::copied_card(&drive, &view.tallies().rides)?;
-            console += &format!(" (look up card {COPIED_CARD} to see why it was declined)");
+        if self.cards >= CLONED_CARD {
+            drive::riders::misused_cards(&drive, &view.tallies().rides)?;
+            console += &format!(" (look up card {CLONED_CARD} to see why it was declined)");
         }
 
         eprintln!("{console}");

@@ -59,8 +59,8 @@ export function DecisionPanel({ id, at, onClose }) {
 function Explanation({ decision, compact }) {
   usePolicies();
   const policy = findPolicy(decision.policy, decision.pack);
-  const stored = useQuery(decision.what ? null : () => readSummary(decision), [decision.id, decision.at]);
-  // The values of a custom procedure's event are masked as a whole.
+  const stored = useQuery(() => readSummary(decision), [decision.id, decision.at]);
+  // The values in an event's description are masked as a whole.
   const values = typeof decision.values === "string" ? { values: decision.values } : (decision.values ?? {});
   const fields = Object.keys(values).map((name) => [name, h(EventField, { name, values, policy })]);
   const summary = html`<${Properties} columns items=${summaryItems(decision, policy, stored)} />`;
@@ -110,10 +110,10 @@ function summaryItems(decision, policy, { data: stored, reload }) {
   ];
 }
 
-function Version({ decision: { pack, ruleset, version, what }, policy }) {
+function Version({ decision: { pack, ruleset, version }, policy }) {
   const text = version ? `version ${version}` : `ruleset ${ruleset.slice(0, 8)}`;
   const href = hasPermission("RULES") ? consoleUrl(["release", pack, ruleset]) : null;
-  const state = policy && !what && (policy.ruleset === ruleset ? " (active)" : " (superseded)");
+  const state = policy && (policy.ruleset === ruleset ? " (active)" : " (superseded)");
   return [h(href ? "a" : "span", { href, title: `Ruleset ${ruleset}` }, text), state];
 }
 

@@ -12,7 +12,8 @@ export const LabelBadge = ({ decision: { label, is_fraud } }) =>
 
 /** Renders the label of a search result, with a button to change it. */
 export function DecisionLabel({ decision, policy, onChange }) {
-  const { event, about, label } = decision;
+  const { about, label } = decision;
+  const event = policy.id_field ? decision.event : decision.id;
   const onSubmit = async (values) => {
     const key = about[policy.entities[0]?.name];
     const labels = [[event, values.label, null, key == null || isMasked(key) ? null : String(key)]];

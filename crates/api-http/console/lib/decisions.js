@@ -57,8 +57,12 @@ export async function readDecision(id, { number, at } = {}) {
 }
 
 /** Fetches the search result for an explanation, which adds the label and the currency. */
-export async function readSummary({ id, at, pack, policy }) {
-  const to = new Date(Date.parse(at) + 1).toISOString();
-  const { decisions } = await get("/api/v1/decisions", { pack, policy, from: at, to, limit: 500 });
-  return decisions.find((other) => other.id === id && other.at === at) ?? null;
+export async function readSummary({ id, at, event_at, judged_again, about, pack, policy }) {
+  const find = async (from, entity) => {
+    const to = new Date(Date.parse(from) + 1).toISOString();
+    const { decisions } = await get("/api/v1/decisions", { pack, policy, from, to, entity, limit: 500 });
+    return decisions.find((other) => other.id === id && other.at === at) ?? null;
+  };
+  // A decision that is not stored is found by its entity and event time.
+  return (await find(at)) ?? (judged_again === undefined ? null : find(event_at, Object.values(about)[0]));
 }

@@ -26,6 +26,7 @@ mod scan_limit;
 mod search;
 mod shapes;
 mod tiering;
+mod unflagged;
 
 mod shared_lists;
 mod verdicts;

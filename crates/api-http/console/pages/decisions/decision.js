@@ -27,8 +27,8 @@ export function DecisionPage({ id }) {
     <${Async} query=${query}>${() => content}<//>`;
 }
 
-function Actions({ decision: { id, requestedId, at, outcome, what, same_id } }) {
-  const mayHaveCase = outcome === "review" && !what && !isMasked(id) && hasPermission("REVIEW");
+function Actions({ decision: { id, requestedId, at, outcome, same_id } }) {
+  const mayHaveCase = outcome === "review" && !isMasked(id) && hasPermission("REVIEW");
   const cases = useQuery(mayHaveCase ? () => get("/api/v1/cases", { decision: id }) : null, [id]);
   const [found] = cases.data?.cases ?? [];
   const number = same_id && same_id.findIndex((other) => other.at === at) + 1;

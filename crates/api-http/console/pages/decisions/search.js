@@ -111,9 +111,6 @@ function Histogram({ buckets, rows, complete, page, onRange }) {
     `Counted ${buckets.label}${from ? "" : ` since ${dateTime(buckets.from)}`}.`,
     to && [from, to].some((bound) => Date.parse(bound) % MINUTE_MS) && "The count covers whole minutes.",
     page.decisions.some((row) => row.imported) && "Imported events are not counted.",
-    !page.params.policy &&
-      page.decisions.some((row) => row.what) &&
-      "To count the events of a custom procedure, select its policy.",
   ];
   const title = `${complete ? "" : "At least "}${plural(sum(rows), "decision")}`;
   return html`<${Card} title=${title} subtitle=${notes.filter(Boolean).join(" ")}>

@@ -140,6 +140,8 @@ export async function readExamples(policies) {
     const isFlat = Object.keys(schema.properties).every((name) => bodyOf(path)?.properties[name]);
     return policyExample(policy, schema, isFlat ? path : null);
   };
-  const callable = policies.filter((policy) => policy.stores_decisions && schemaOf(policy.procedure));
+  // The metro's policy is meant to be called by its procedure, which also charges the fare.
+  const isDirect = (policy) => policy.stores_decisions && fullName(policy) !== "transit.entry_fraud";
+  const callable = policies.filter((policy) => isDirect(policy) && schemaOf(policy.procedure));
   return [...callable.map(example), ...(schemaOf(TAP) ? [metro()] : [])];
 }

@@ -73,25 +73,63 @@ pub fn riders(drive: &DriverContext, rate: Rate, mut riders: Riders, tallies: &R
 }
 
 /// The ID of a cloned card, which gives the demo a declined tap to investigate right away.
-pub const COPIED_CARD: i32 = 4242;
+pub const CLONED_CARD: i32 = 4242;
 
-/// The cloned card's entries as `(minutes ago, station)`. The sixth triggers the five-station rule.
-const COPIED_ENTRIES: [(i64, i32); 6] = [(51, 1), (42, 2), (31, 3), (18, 5), (4, 6), (0, 4)];
+/// The misused cards, each with its entries as `(milliseconds ago, station)`. The last entry of each triggers
+/// a different rule.
+const MISUSED_CARDS: [(i32, &[(i64, i32)]); 3] = [
+    // The card is handed back over the gate.
+    (CLONED_CARD - 2, &[(20_600, 8), (20_000, 8)]),
+    // A group shares the card, and enters at two stations.
+    (
+        CLONED_CARD - 1,
+        &[
+            (55 * MINUTE_MS, 9),
+            (54 * MINUTE_MS, 9),
+            (53 * MINUTE_MS, 9),
+            (40 * MINUTE_MS, 10),
+            (39 * MINUTE_MS, 10),
+            (38 * MINUTE_MS, 10),
+            (21 * MINUTE_MS, 9),
+            (20 * MINUTE_MS, 9),
+            (19 * MINUTE_MS, 9),
+            (2 * MINUTE_MS, 10),
+            (MINUTE_MS, 10),
+        ],
+    ),
+    // Copies of the card are used all along the line.
+    (
+        CLONED_CARD,
+        &[
+            (51 * MINUTE_MS, 1),
+            (42 * MINUTE_MS, 2),
+            (31 * MINUTE_MS, 3),
+            (18 * MINUTE_MS, 5),
+            (4 * MINUTE_MS, 6),
+            (0, 4),
+        ],
+    ),
+];
 
-/// Sends an hour's worth of backdated entries for [`COPIED_CARD`].
-pub fn copied_card(drive: &DriverContext, tallies: &RideTallies) -> DriverResult {
+const MINUTE_MS: i64 = 60_000;
+
+/// Sends up to an hour's worth of backdated entries for [`CLONED_CARD`] and the two cards before it.
+pub fn misused_cards(drive: &DriverContext, tallies: &RideTallies) -> DriverResult {
     let mut pipeline = Pipeline::open(&drive.server, 1, reply_handler(tallies.clone(), Arc::default()))?;
-    pipeline.call("RechargeCard", Ride::Recharge, clock::now(), |params| {
-        params.put_i32(COPIED_CARD).put_i32(2_000).put_i32(1);
-    })?;
-
     let now_ms = clock::wall_us() / 1000;
-    for (minutes, station_id) in COPIED_ENTRIES {
-        let entry = Ride::Entry(Tap { card_id: COPIED_CARD, station_id: station_id as i16 });
-        pipeline.call("ValidateEntry", entry, clock::now(), |params| {
-            params.put_i32(COPIED_CARD).put_i64(now_ms - minutes * 60_000).put_i32(station_id);
-            params.put_i8(1).put_i32(0);
+
+    for (card_id, entries) in MISUSED_CARDS {
+        pipeline.call("RechargeCard", Ride::Recharge, clock::now(), |params| {
+            params.put_i32(card_id).put_i32(250 * entries.len() as i32 + 500).put_i32(1);
         })?;
+
+        for &(ago_ms, station_id) in entries {
+            let entry = Ride::Entry(Tap { card_id, station_id: station_id as i16 });
+            pipeline.call("ValidateEntry", entry, clock::now(), |params| {
+                params.put_i32(card_id).put_i64(now_ms - ago_ms).put_i32(station_id);
+                params.put_i8(1).put_i32(0);
+            })?;
+        }
     }
 
     pipeline.finish(DRAIN_TIMEOUT)
