@@ -31,7 +31,8 @@ const POLICY: &str = "policy = 'pay'\nentities.holder = 'card'\nlists.stolen = '
 
 fn start() -> Server {
     let shell = "echo a-key-that-is-long-enough-for-tokens >key";
-    let server = Server::with(&Settings { keys: "token_key_file = 'key'", shell, ..Settings::default() });
+    let keys = "token_key_file = 'key'\ncompiled_schemas = false";
+    let server = Server::with(&Settings { keys, shell, ..Settings::default() });
     deploy_ok(&server, "shop", &[("schema.sql", SCHEMA), ("pay.toml", POLICY)], None);
     server
 }

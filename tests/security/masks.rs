@@ -188,7 +188,8 @@ fn decision_ids_do_not_reveal_personal_keys() {
     administer(&server, "POST", "/api/v1/procedures/ValidateEntry", &tap);
     add_user_with(&server, "clerk", &["DECISIONS"]);
 
-    let path = "/api/v1/decisions/ValidateEntry:987654:1700000000000000:0";
+    let id = administer(&server, "GET", "/api/v1/decisions", &json!({}))["decisions"][0]["id"].take();
+    let path = &format!("/api/v1/decisions/{}", id.as_str().unwrap());
     assert!(administer(&server, "GET", path, &json!({}))["id"].to_string().contains("987654"));
 
     let get = |path: &str| server.request(&user("clerk"), "GET", path, "").unwrap();
