@@ -167,7 +167,7 @@ const checks = {
     // The rule is tightened, backtested and deployed without leaving the console.
     const button = (scope, name) => scope.getByRole("button", { name, exact: true });
     await page.evaluate(() => localStorage.setItem("tollgate.author", "ann"));
-    await region(page, "Matched rules").getByRole("link", { name: "many_stations" }).click();
+    await region(page, "Matched rules").getByRole("link", { name: "Edit rule" }).click();
     const condition = page.getByRole("textbox", { name: "Condition" });
     await support.write(page, condition, (await condition.textContent()).replace(">= 5", ">= 4"));
     await button(page, "Save to draft").click();

@@ -166,7 +166,7 @@ const checks = {
     ])
       await tap(...args);
     await poll.continue();
-    await page.getByRole("row", { name: /^double_tap 1 / }).waitFor();
+    await page.getByRole("row", { name: /^double_tap .*25%/ }).waitFor();
     await checkAppearance(page, "overview-metro");
     await page.goto(`${node.base}/console/decisions?rule=double_tap`);
     await heading2(page, "1 decision");

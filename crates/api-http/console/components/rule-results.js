@@ -2,8 +2,10 @@
 
 import { matchedRules, rulesOf } from "../lib/decisions.js";
 import { plural } from "../lib/format.js";
+import { consoleUrl } from "../lib/links.js";
 import { fullName } from "../lib/policies.js";
 import { eventsInWindow } from "../lib/rule-windows.js";
+import { hasPermission } from "../lib/session.js";
 import { h, html, useId, useState } from "../vendor/preact.js";
 import {
   ActionBadge,
@@ -34,6 +36,9 @@ const CONTRIBUTION_METHODS = {
 const observed = (value) => html`<${Value} value=${value === "?" ? null : value} />`;
 const ruleLink = ({ name }, decision) =>
   html`<${RuleLink} rule=${name} filter=${{ policy: fullName(decision) }} />`;
+
+const editLink = ({ name }, { pack, policy }) =>
+  h("a", { href: consoleUrl(["rules", pack], { policy, rule: name }) }, "Edit rule");
 
 /** Renders a card, or with `compact` a subsection of a card or panel. */
 export function Section({ title, compact, children }) {
@@ -103,6 +108,7 @@ function MatchedRule({ rule, decision, heading }) {
     <div>
       <${heading}>${reason || name} ${points !== 0 && badge}<//>
       <p>${ruleLink(rule, decision)}</p>
+      ${hasPermission("RULES") && html`<p class="small">${editLink(rule, decision)}</p>`}
       ${advise && html`<p class="muted small">Advice: ${advise}</p>`}
     </div>
     <div class="stack tight"><${Conditions} rule=${rule} />${events.length > 0 && recent}</div>
