@@ -108,7 +108,7 @@ CREATE TABLE TOLLGATE_DECLARATIONS (
   PRIMARY KEY (NAME)
 );
 
--- Entries of the lists used by rules. Stored in partition 0. The entry '' records that a list exists.
+-- Entries of the lists used by rules, in a replicated table. The entry '' records that a list exists.
 -- An entry that expires is also written to TOLLGATE_FORMER_ENTRIES, so that it can leave memory.
 CREATE TABLE TOLLGATE_LISTS (
   LIST           VARCHAR(128 BYTES)  NOT NULL,

@@ -25,7 +25,7 @@ use tollgate_schema::{
     record::default_value,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic, typed::Access};
+use tollgate_storage::{Store, dynamic, replicated, typed::Access};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
@@ -182,11 +182,7 @@ impl DefaultProcedure {
     ) -> Result<(), Abort> {
         let now_us = tx.now_us();
         let input = self.read(bytes, now_us)?;
-        let mut modified = 0;
-        for partition in 0..tx.partitions() {
-            modified = self.write(tx.partition(partition).store_mut(), &input, now_us)?;
-        }
-
+        let modified = replicated::reclaim(tx.stores(), |stores| self.write(stores[0], &input, now_us))?;
         results.scalar("modified_tuples", modified);
         Ok(())
     }

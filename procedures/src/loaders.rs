@@ -23,7 +23,7 @@ use tollgate_schema::{
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
     value::{Value, convert},
 };
-use tollgate_storage::{Store, WriteError, dynamic, typed::Access};
+use tollgate_storage::{Store, WriteError, dynamic, replicated, typed::Access};
 
 /// Returns both loader procedures.
 pub fn procedures() -> Vec<Procedure> {
@@ -213,21 +213,16 @@ fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> R
     let now_us = tx.now_us();
     let def = catalog.table(table);
 
-    load.for_each_row(catalog, |values| {
-        let partitions = match def.partition_column {
-            // An unpartitioned stream is not replicated, so each row goes to only one partition.
-            None if def.is_stream() => 0..1,
-            None => 0..tx.partitions(),
-            Some(column) => {
-                let partition = partition_of_row(tx.ring(), def, column, &values[column])?;
-                partition..partition + 1
-            }
-        };
-
-        for partition in partitions {
-            put(tx.partition(partition).store_mut(), table, upsert, &values, now_us)?;
-        }
-        Ok(())
+    let ring = tx.ring();
+    replicated::reclaim_for(table, tx.stores(), |stores| {
+        load.for_each_row(catalog, |values| {
+            // Partition 0 stores the rows of replicated tables and receives those of unpartitioned streams.
+            let partition = match def.partition_column {
+                Some(column) => partition_of_row(ring, def, column, &values[column])?,
+                None => 0,
+            };
+            put(stores[partition], table, upsert, &values, now_us)
+        })
     })
 }
 

@@ -32,7 +32,7 @@ pub enum Kind {
     /// Runs in any single partition, because it only reads replicated tables.
     Anywhere,
     /// Runs in all partitions, or in those of its [`Footprint`]. It must write each row to its own partition
-    /// and replicated rows to every partition.
+    /// and replicated rows through [`MultiTx::everywhere`].
     Multi,
 }
 

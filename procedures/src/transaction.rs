@@ -7,7 +7,7 @@ use crate::{
     partitions::{PartitionSet, restart_with},
 };
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
-use tollgate_storage::{Store, WriteError, typed::Access};
+use tollgate_storage::{Store, WriteError, replicated, typed::Access};
 
 /// A risk decision that a procedure reports in addition to its result, for metrics and explanations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -304,23 +304,23 @@ impl<'a> MultiTx<'a> {
         self.partition(usize::from(partition))
     }
 
-    /// Applies `change` to every partition and returns the last result. Use this to write to a replicated
-    /// table.
+    /// Applies `change`, which writes to replicated tables, and returns its result. It runs once, in the
+    /// partition that stores those tables, and every partition sees its writes.
     ///
     /// # Errors
     ///
-    /// Stops at the first error, which aborts the transaction.
+    /// Fails if `change` does, which aborts the transaction.
     pub fn everywhere<R>(
         &mut self,
-        mut change: impl FnMut(&mut Tx<'_>) -> Result<R, WriteError>,
+        change: impl FnOnce(&mut Tx<'_>) -> Result<R, WriteError>,
     ) -> Result<R, Abort> {
         self.require_all();
-        let mut last = None;
-        for partition in 0..self.partitions() {
-            last = Some(change(&mut self.partition(partition))?);
-        }
+        let outcome = replicated::reclaim(&mut self.stores, |stores| {
+            let tx = Tx::new(stores[0], self.tables, self.now_us, self.seed).in_partition(0);
+            change(&mut tx.interrupted_by(self.interrupt, self.number))
+        });
 
-        Ok(last.expect("a node has at least one partition"))
+        Ok(outcome?)
     }
 }
 

@@ -497,12 +497,14 @@ impl Catalog {
         &self.tables[id as usize]
     }
 
-    /// Returns whether every partition holds the same rows. This is true for user tables without a partition
-    /// column and for views on them.
+    /// Returns whether partition 0 stores the rows for all partitions to read. This is true for user tables
+    /// without a partition column, for views on them, and for the lists of rules.
     pub fn is_replicated(&self, id: TableId) -> bool {
         let table = self.table(id);
         match &table.kind {
-            TableKind::Table(_) => table.partition_column.is_none() && !table.is_internal(),
+            TableKind::Table(_) => {
+                table.partition_column.is_none() && (!table.is_internal() || table.name == "TOLLGATE_LISTS")
+            }
             TableKind::Stream { .. } => false,
             TableKind::View(view) => self.is_replicated(view.source),
         }

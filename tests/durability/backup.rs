@@ -138,8 +138,8 @@ fn backup_under_load_is_consistent_and_complete() {
     let mut connection = connect(&node);
     let rules = rows(&mut connection, "RULES");
     assert!(
-        rules.len() == usize::from(PARTITIONS) && rules.iter().all(|count| *count == rules[0]),
-        "{rules:?}"
+        matches!(rules[..], [first, 0, 0] if first > 0),
+        "partition 0 stores a replicated table: {rules:?}"
     );
 
     let count = query_integer(&mut connection, "SELECT COUNT(*) FROM taps");
@@ -205,7 +205,7 @@ fn point_in_time_restore_between_backups() {
     // The restored log must not contain entries after the recovery point.
     let node = start(&path("restored-12"));
     let mut connection = connect(&node);
-    assert_eq!(rows(&mut connection, "RULES"), [13; PARTITIONS as usize]);
+    assert_eq!(rows(&mut connection, "RULES"), [13, 0, 0]);
     add_rule(&mut connection, 13);
     node.stop();
 }

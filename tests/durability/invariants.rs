@@ -101,10 +101,7 @@ fn registry() -> Registry {
     }
 
     fn put_replicated_everywhere(tx: &mut MultiTx<'_>, id: i64) -> Result<i64, Abort> {
-        for partition in 0..tx.partitions() {
-            put_replicated(&mut tx.partition(partition), id)?;
-        }
-        Ok(id)
+        tx.everywhere(|tx| Ok(put_replicated(tx, id)))?
     }
 
     let procedures = vec![

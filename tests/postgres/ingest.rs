@@ -111,7 +111,7 @@ fn copy_may_exceed_the_row_and_message_limits() {
     // The default value makes each stored row far larger than its input.
     let columns = format!("id INTEGER, filler TEXT DEFAULT '{}'", "x".repeat(100_000));
     client.query(&format!("CREATE TABLE wide ({columns})"));
-    let response = client.copy("wide (id) FROM STDIN", &"1\n".repeat(1_500));
+    let response = client.copy("wide (id) FROM STDIN", &"1\n".repeat(3_000));
     assert_like(&response, "G; E 54000: …no rows were loaded…SET tollgate.copy_batch_rows…; Z I");
     assert_like(&client.query("SELECT COUNT(*) FROM wide"), "T; D 0; …");
 }

@@ -83,9 +83,8 @@ pub(super) enum Outcome {
 pub(super) struct FinalState {
     /// The journal rows of all partitions, as (key, operation, value).
     pub(super) journal: Vec<(i64, i64, i64)>,
-    /// Number of partitions that contain each multi-partition operation.
-    pub(super) everywhere: BTreeMap<i64, usize>,
-    pub(super) partitions: usize,
+    /// The operations that wrote to the replicated table.
+    pub(super) everywhere: BTreeSet<i64>,
     /// Number of rows that remain although their TTL has passed.
     pub(super) expired: u64,
 }
@@ -155,16 +154,11 @@ fn check_one(
         // `policy::check` covers these.
         (Operation::Decide { .. } | Operation::Label { .. }, _) => {}
         (Operation::Everywhere | Operation::Deploy, outcome) => {
-            let copies = final_state.everywhere.get(&number).copied().unwrap_or(0);
-            assert!(
-                copies == 0 || copies == final_state.partitions,
-                "operation {number} is in {copies} partitions"
-            );
-
+            let is_applied = final_state.everywhere.contains(&number);
             match outcome {
-                Outcome::Done(_) => assert_eq!(copies, final_state.partitions, "operation {number} is lost"),
+                Outcome::Done(_) => assert!(is_applied, "operation {number} is lost"),
                 Outcome::NotApplied | Outcome::Aborted => {
-                    assert_eq!(copies, 0, "operation {number} was rejected but applied")
+                    assert!(!is_applied, "operation {number} was rejected but applied")
                 }
                 Outcome::Unknown => {}
             }

@@ -13,7 +13,7 @@ use tollgate_schema::{
     ring::Ring,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic, typed::Access};
+use tollgate_storage::{Store, dynamic, replicated, typed::Access};
 
 const DDL: &str = "
 CREATE TABLE counters (id BIGINT NOT NULL, value BIGINT NOT NULL, PRIMARY KEY (id));
@@ -175,14 +175,14 @@ fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
     Some(footprint)
 }
 
-/// Writes a row in every partition.
+/// Writes a row of a replicated table, and checks that every partition reads it.
 pub(super) fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
-    for partition in 0..tx.partitions() {
-        let mut tx = tx.partition(partition);
-        let table = tx.tables()[1];
-        let now_us = Access::now_us(&tx);
-        dynamic::insert(tx.store_mut(), table, &[Value::BigInt(operation)], now_us)?;
-    }
+    let table = tx.partition(0).tables()[1];
+    let now_us = tx.now_us();
+    let row = [Value::BigInt(operation)];
+    replicated::reclaim(tx.stores(), |stores| dynamic::insert(stores[0], table, &row, now_us))?;
+
+    assert!(tx.stores().iter().all(|store| store.find_int(table, operation).is_some()));
     Ok(operation)
 }
 

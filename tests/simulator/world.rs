@@ -824,12 +824,7 @@ fn final_state(member: &Member) -> FinalState {
     let recent_table = catalog.find("recent").expect("the table exists");
     let integer = |value: &Value| value.as_integer().expect("a BIGINT");
 
-    let mut last = FinalState {
-        journal: Vec::new(),
-        everywhere: BTreeMap::new(),
-        partitions: PARTITIONS.into(),
-        expired: 0,
-    };
+    let mut last = FinalState { journal: Vec::new(), everywhere: Default::default(), expired: 0 };
     for partition in member.up.as_ref().expect("all members are running").engine.partitions() {
         let store = partition.store();
         last.expired += store.count(recent_table);
@@ -840,7 +835,7 @@ fn final_state(member: &Member) -> FinalState {
 
         for row in store.scan(everywhere_table) {
             let operation = record::decode_row(catalog.table(everywhere_table), row.row());
-            *last.everywhere.entry(integer(&operation[0])).or_default() += 1;
+            last.everywhere.insert(integer(&operation[0]));
         }
     }
 

@@ -48,7 +48,7 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::{
-    Store, dynamic, key,
+    Store, dynamic, key, replicated,
     tier::{RowStream, TableReader},
 };
 
@@ -61,8 +61,7 @@ const WORD_BYTES_MIN: usize = 5;
 message! {
     /// A row that refers to the subject.
     struct MatchedRow {
-        /// The partition, or `None` for a replicated row.
-        partition: Option<u16>,
+        partition: u16,
         table: u16,
         fixed: Bytes,
         tail: Bytes,
@@ -521,8 +520,7 @@ impl<'v> Search<'_, 'v> {
         'v: 'r,
     {
         let snapshot = self.snapshot;
-        let is_replicated =
-            snapshot.catalog().is_replicated(table) || table == snapshot.tables.table_id(TollgateLists::ID);
+        let is_replicated = snapshot.catalog().is_replicated(table);
         let views = if is_replicated { &snapshot.snapshots[..1] } else { snapshot.snapshots };
         let definition = snapshot.catalog().table(table);
         let is_undeletable =
@@ -555,7 +553,7 @@ impl<'v> Search<'_, 'v> {
 
                 if !is_undeletable {
                     self.batch.push(MatchedRow {
-                        partition: (!is_replicated).then_some(partition),
+                        partition,
                         table,
                         fixed: Bytes::copy_from_slice(row.fixed),
                         tail: Bytes::copy_from_slice(row.tail),
@@ -664,29 +662,31 @@ pub(crate) fn procedure(policies: &Policies) -> Procedure {
 fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), Abort> {
     let now_us = tx.now_us();
     let tables = SystemTables::new(tx.stores()[0].catalog());
-    for (partition, store) in (0..).zip(tx.stores()) {
-        check_schema(store, call.fingerprint)?;
-        for matched in
-            call.matches.iter().filter(|matched| matched.partition.is_none_or(|owner| owner == partition))
-        {
-            let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
-            if tables.decisions().contains(&matched.table) {
-                indexer::count_before_delete(
-                    policies,
-                    &mut tables.tx(store, now_us),
-                    &id_of(DecisionRow(row).id()),
-                )?;
-            }
+    replicated::reclaim(tx.stores(), |stores| -> Result<(), Abort> {
+        for (partition, store) in (0..).zip(stores) {
+            check_schema(store, call.fingerprint)?;
+            for matched in call.matches.iter().filter(|matched| matched.partition == partition) {
+                let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
+                if tables.decisions().contains(&matched.table) {
+                    indexer::count_before_delete(
+                        policies,
+                        &mut tables.tx(store, now_us),
+                        &id_of(DecisionRow(row).id()),
+                    )?;
+                }
 
-            if matched.table == tables.table_id(TollgateComments::ID) {
-                let comment = TollgateCommentsRef::from(row);
-                words::remove(&mut tables.tx(store, now_us), comment.at(), comment.body())?;
-            }
+                if matched.table == tables.table_id(TollgateComments::ID) {
+                    let comment = TollgateCommentsRef::from(row);
+                    words::remove(&mut tables.tx(store, now_us), comment.at(), comment.body())?;
+                }
 
-            cases::before_delete(store, matched.table, [row], now_us)?;
-            store.without_edit_tracking(|store| dynamic::delete_row(store, matched.table, row))?;
+                cases::before_delete(store, matched.table, [row], now_us)?;
+                store.without_edit_tracking(|store| dynamic::delete_row(store, matched.table, row))?;
+            }
         }
-    }
+
+        Ok(())
+    })?;
 
     for matched in call.matches.iter().filter(|matched| tables.decisions().contains(&matched.table)) {
         let decision = DecisionRow(RowRef { fixed: &matched.fixed, tail: &matched.tail });

@@ -55,8 +55,7 @@ pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
 
         for memory in partition.store().memory() {
             let def = partition.store().catalog().table(memory.table);
-            let is_counted = def.partition_column.is_some() || def.is_stream() || partition.id == 0;
-            if is_counted && !def.is_internal() && !def.is_view() {
+            if !def.is_internal() && !def.is_view() {
                 *rows.entry(memory.table).or_default() += memory.rows;
             }
         }

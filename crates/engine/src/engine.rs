@@ -218,6 +218,10 @@ impl Engine {
     fn step_down(&mut self) {
         if self.leader_epoch.take().is_some() {
             self.pipeline.step_down();
+            // Partition 0 would have to copy the replicated tables if others still referred to them.
+            for partition in self.slots[1..].iter_mut().filter_map(|slot| slot.partition.as_mut()) {
+                partition.store_mut().unshare();
+            }
             // Jobs may hold some partitions, so each one rolls back before its next use.
             for id in self.all_partitions().iter() {
                 self.notify(id, PartitionEvent::RollBack);

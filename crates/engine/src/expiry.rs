@@ -3,8 +3,8 @@
 //! The leader advances each table's cutoff in an ordinary transaction. See [`expire`]. The tables are
 //! consistent after every such transaction, so a TTL can change at any time:
 //!
-//! - A *global* table, which is replicated or has derived rows in other partitions, expires in all partitions
-//!   at once, together with its entity copies.
+//! - A *global* table, which is replicated or has derived rows in other partitions, expires while all
+//!   partitions are locked, together with its entity copies.
 //! - Reviews, then decisions with their labels, and then decision IDs follow the events. None of them
 //!   passes the time that its predecessor has reached.
 
@@ -20,7 +20,7 @@ use tollgate_schema::{
     derived,
     row::RowBuf,
 };
-use tollgate_storage::{Expired, Store, dynamic, expire, tier::DiskError};
+use tollgate_storage::{Expired, Store, dynamic, expire, replicated, tier::DiskError};
 
 /// Retention limits for streams and idempotency sessions.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -120,6 +120,10 @@ struct TtlTable {
     table: TableId,
     ttl: Ttl,
     is_global: bool,
+    is_replicated: bool,
+    /// Whether the table is replicated and had no expired rows at the last tick, so that locking all
+    /// partitions would be pointless.
+    is_idle: bool,
     /// The event table, if this is one of its decision tables.
     events: Option<TableId>,
     /// The labels, if this table holds decisions.
@@ -190,7 +194,7 @@ impl Expiry {
 
     /// Returns the time at which [`Expiry::run_global`] is due.
     pub(crate) fn global_due_us(&self) -> i64 {
-        let global = self.tables.iter().filter(|expiring| expiring.is_global);
+        let global = self.tables.iter().filter(|expiring| expiring.is_global && !expiring.is_idle);
         global.map(|expiring| expiring.due_us).min().unwrap_or(i64::MAX)
     }
 
@@ -214,7 +218,13 @@ impl Expiry {
 
             if states[0].tables[position].is_global {
                 let mut parts = Vec::from_iter(states.iter_mut().map(|state| &mut state.tables[position]));
-                TtlTable::run(&mut parts, stores, now_us);
+                if parts[0].is_replicated {
+                    replicated::reclaim(stores, |stores| {
+                        TtlTable::run(&mut parts[..1], &mut stores[..1], now_us)
+                    });
+                } else {
+                    TtlTable::run(&mut parts, stores, now_us);
+                }
             }
         }
     }
@@ -232,11 +242,13 @@ impl Expiry {
             expiring.due_us = expiring.due_us.min(now_us.saturating_add(expiring.interval_us()));
             if !expiring.is_global {
                 TtlTable::run(&mut [expiring], &mut [&mut *store], now_us);
+            } else if expiring.is_replicated && store.owns_replicated() {
+                expiring.is_idle =
+                    store.expired_rows(expiring.table, expiring.ttl.cutoff(now_us), 1).is_empty();
             }
         }
 
         store.release_pins();
-        store.release_stale_shared();
         self.trim_streams(store, retention);
         self.expire_notifications(store, now_us, retention);
 
@@ -319,6 +331,8 @@ impl TtlTable {
             table,
             ttl,
             is_global,
+            is_replicated: catalog.is_replicated(table),
+            is_idle: false,
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),

@@ -25,7 +25,9 @@ use tollgate_procedures::{
 };
 use tollgate_registry::SharedRegistry;
 use tollgate_schema::catalog::{Catalog, TableId};
-use tollgate_storage::{EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, tier::DiskError};
+use tollgate_storage::{
+    EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, replicated, tier::DiskError,
+};
 
 pub use tollgate_procedures::abort::panic_text;
 
@@ -265,7 +267,10 @@ impl Partition {
             self.expiry.trim_streams(&mut self.store, retention);
         }
 
-        self.record_expiry(savepoint, now_us);
+        // An idle partition must not write a block on every tick.
+        if self.store.mark() != savepoint {
+            self.record_expiry(now_us);
+        }
     }
 
     /// Deletes a bounded number of expired rows of [global tables](crate::expiry), in one transaction on all
@@ -285,9 +290,25 @@ impl Partition {
             stores.push(&mut partition.store);
         }
 
+        let version = stores[0].replicated_version();
         Expiry::run_global(&mut states, &mut stores, now_us);
+
+        // Reads in every partition must wait for a change to a replicated table to commit.
+        let changed_replicated = stores[0].replicated_version() != version;
         for (partition, savepoint) in partitions.iter_mut().zip(savepoints) {
-            partition.record_expiry(savepoint, now_us);
+            if changed_replicated || partition.store.mark() != savepoint {
+                partition.record_expiry(now_us);
+            }
+        }
+    }
+
+    /// Makes the replicated tables readable in all partitions, if they are serving. Call this at the start of
+    /// a leader epoch.
+    pub fn share_replicated(partitions: &mut [&mut Partition]) {
+        if partitions.iter().all(|partition| partition.is_serving) {
+            replicated::share(&mut Vec::from_iter(
+                partitions.iter_mut().map(|partition| &mut partition.store),
+            ));
         }
     }
 
@@ -295,12 +316,9 @@ impl Partition {
         self.expiry.global_due_us()
     }
 
-    fn record_expiry(&mut self, savepoint: Savepoint, now_us: i64) {
-        // An idle partition must not write a block on every tick.
-        if self.store.mark() != savepoint {
-            self.next_timestamp_us(now_us);
-            self.record_transaction();
-        }
+    fn record_expiry(&mut self, now_us: i64) {
+        self.next_timestamp_us(now_us);
+        self.record_transaction();
     }
 
     /// Counts a transaction, which ensures that the leader proposes a block for this partition.

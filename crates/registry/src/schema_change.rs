@@ -37,7 +37,9 @@ use tollgate_schema::{
     token::is_token,
     value::Value,
 };
-use tollgate_storage::{NextCatalog, Preparation, ReadSnapshot, ReplacedTables, RowCounts, Store, dynamic};
+use tollgate_storage::{
+    NextCatalog, Preparation, ReadSnapshot, ReplacedTables, RowCounts, Store, dynamic, replicated,
+};
 use topic_owners::TopicTransfer;
 
 /// A validated catalog change that is ready to run.
@@ -336,8 +338,10 @@ impl SchemaChange {
     /// Starts the preparation. Returns whether there are rows to rewrite or indexes or views to build.
     pub fn begin_preparation(&mut self, partitions: u16) -> bool {
         self.prepared = (0..partitions)
-            .filter_map(|_| {
-                Preparation::new(&self.before, &self.after, self.now_us, Some(constraints::compile))
+            .filter_map(|partition| {
+                let plan =
+                    Preparation::new(&self.before, &self.after, self.now_us, Some(constraints::compile))?;
+                Some(if partitions > 1 { plan.for_partition(partition) } else { plan })
             })
             .map(|preparation| Arc::new(Mutex::new(preparation)))
             .collect();
@@ -448,15 +452,9 @@ fn check_tasks_and_roles(
     Ok(())
 }
 
-impl Task for SchemaChange {
-    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        if stores
-            .iter()
-            .any(|store| !Arc::ptr_eq(store.catalog(), &self.before) && **store.catalog() != *self.before)
-        {
-            return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
-        }
-
+impl SchemaChange {
+    /// Switches each partition to the new catalog.
+    fn migrate(&self, stores: &mut [&mut Store]) -> Result<(), Abort> {
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
                 Some(prepared) => {
@@ -487,6 +485,20 @@ impl Task for SchemaChange {
             }
         }
 
+        Ok(())
+    }
+}
+
+impl Task for SchemaChange {
+    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        if stores
+            .iter()
+            .any(|store| !Arc::ptr_eq(store.catalog(), &self.before) && **store.catalog() != *self.before)
+        {
+            return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
+        }
+
+        replicated::reclaim(stores, |stores| self.migrate(stores))?;
         holders::move_entries(stores, &self.policies_before, &self.after.policies())?;
         lists::check_new_tokens(stores[0], &self.policies_before, &self.after.policies())?;
         lists::deploy(stores, &self.rules.lists, self.now_us)?;

@@ -175,7 +175,7 @@ impl Writer<'_, '_> {
         };
 
         for (partition, store) in partitions.clone().zip(&mut self.stores[partitions]) {
-            // Prevent the procedure from writing to a single copy of a replicated table.
+            // Prevent the procedure from writing to a replicated table.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
             let mut tx = tx.with_policies(registered.map_or(&[], |registered| &registered.callees));

@@ -29,7 +29,6 @@ use tollgate_rules::{
     formats::tokens::TokenKey,
     runtime::{
         lists::{self, ListChange, ListEntry},
-        shared_lists,
         stored_decision::StoredDecision,
     },
 };
@@ -41,7 +40,7 @@ use tollgate_schema::{
     ring::Ring,
     value::{Value, compare},
 };
-use tollgate_storage::{DeliveryError, ReadSnapshot, Savepoint, Scope, Store, deliver_copies};
+use tollgate_storage::{DeliveryError, ReadSnapshot, Savepoint, Scope, Store, deliver_copies, replicated};
 
 const PARTITIONS: u16 = 4;
 
@@ -81,6 +80,7 @@ impl Database {
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
         let declared = tollgate_rules::lists_of(&catalog);
         lists::deploy(&mut Vec::from_iter(&mut stores), &declared, INITIAL_TIME_US).expect("new lists");
+        replicated::share(&mut Vec::from_iter(&mut stores));
         for store in &mut stores {
             store.release_to(store.mark());
             store.take_effects();
@@ -380,7 +380,7 @@ impl Database {
     /// Runs a procedure with the partitions in `last_held`. If it needs others, adds them and fails. A
     /// single-partition procedure runs in `home`.
     fn attempt(&mut self, id: ProcedureId, parameters: &[u8], home: u16) -> Result<Vec<u8>, Abort> {
-        shared_lists::publish(&mut Vec::from_iter(&mut self.stores));
+        replicated::share(&mut Vec::from_iter(&mut self.stores));
 
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
@@ -445,10 +445,10 @@ impl Database {
             },
         };
 
-        for (store, mark) in stores.iter_mut().zip(marks) {
-            if outcome.is_err() {
-                store.rollback_to(mark);
-            }
+        if outcome.is_err() {
+            replicated::roll_back(&mut stores, marks);
+        }
+        for store in &mut stores {
             store.release_to(store.mark());
             store.take_effects();
         }

@@ -1,7 +1,8 @@
 //! The tiering rule: a table that grows with events moves to disk.
 //!
 //! Such a table stores the events of a policy, is read as a history by one, or is declared `TIERED`. Every
-//! schema change must pass [`check`], so none of them stays in memory unnoticed.
+//! schema change must pass [`check`], so none of them stays in memory unnoticed. Replicated tables are
+//! exempt: all partitions read the same copy, which must be in memory.
 
 use crate::{CompiledCatalog, PackError, Policies, Policy, deploy::conflicts::Conflict};
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ pub enum TieringError {
 pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::from_iter(declared_tables(catalog));
     tables.extend(policies.iter().flat_map(|policy| tables_of(policy)));
+    tables.retain(|id| !catalog.is_replicated(*id));
     tables.extend((0..).zip(&catalog.tables).filter_map(|(id, table)| table.derived_from().and(Some(id))));
 
     // Calls are scheduled more cheaply while nothing is on disk, so system tables never move on their own.
@@ -34,7 +36,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     }
 
     for (id, table) in (0..).zip(&catalog.tables) {
-        if table.tiered {
+        if table.tiered && !catalog.is_replicated(id) {
             tables.insert(id);
         }
     }
@@ -70,7 +72,7 @@ fn declared_tables(catalog: &Catalog) -> impl Iterator<Item = TableId> {
 pub fn check(catalog: &CompiledCatalog) -> Result<(), TieringError> {
     for (pack, compiled) in catalog.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            for id in tables_of(policy) {
+            for id in tables_of(policy).into_iter().filter(|id| !catalog.is_replicated(*id)) {
                 let table = catalog.table(id);
                 let event = &policy.event;
                 let time = if id == event.table { event.column_of(event.time) } else { None };
@@ -124,9 +126,17 @@ fn explain_obstacle(table: &TableDef, time: Option<usize>) -> Option<String> {
     ))
 }
 
-/// Returns a warning for each materialized view that keeps the values of a tiered table in memory.
-pub fn view_warnings(catalog: &Catalog, policies: &Policies) -> BTreeSet<String> {
+/// Returns a warning for each replicated table that is declared `TIERED`, and for each materialized view that
+/// keeps the values of a tiered table in memory.
+pub fn memory_warnings(catalog: &Catalog, policies: &Policies) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
+    for id in declared_tables(catalog).filter(|id| catalog.is_replicated(*id)) {
+        let name = &catalog.table(id).name;
+        warnings.insert(format!(
+            "{name} is replicated and stays in memory despite TIERED; use PARTITION TABLE to move it to disk"
+        ));
+    }
+
     for source in tiered_tables(catalog, policies) {
         for view in tier::views_retaining_values(catalog, source) {
             warnings.insert(format!(

@@ -32,7 +32,7 @@ UPDATE hits SET n = n + 1 WHERE id = 2 RETURNING n, (SELECT SUM(n) FROM hits);
 > 16 | 29
 > UPDATE 1
 
--- Every copy of a replicated table changes.
+-- Every partition sees the change to a replicated table.
 INSERT INTO tags DEFAULT VALUES;
 > INSERT 1
 INSERT INTO tags VALUES ('a', 20), ('ab', 30) ON CONFLICT ON CONSTRAINT once DO UPDATE SET n = excluded.n;

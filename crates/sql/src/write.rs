@@ -33,6 +33,7 @@ use tollgate_schema::{
 use tollgate_storage::{
     RowId, Store, WriteError,
     dynamic::{self, DynamicError, RowChange},
+    replicated,
 };
 
 /// A planned write statement, which can be run any number of times.
@@ -262,7 +263,9 @@ impl Write {
     ) -> Result<u64> {
         match &self.action {
             Action::Insert(insert) => self.insert(insert, stores, environment, size, returned),
-            Action::Bulk(rows) => rows.store(self.table, stores, environment),
+            Action::Bulk(rows) => replicated::reclaim_for(self.table, stores, |stores| {
+                rows.store(self.table, stores, environment)
+            }),
             Action::Change(change) => {
                 if change.is_in_place
                     && let [store] = stores
@@ -374,12 +377,11 @@ impl Write {
     ) -> Result<u64> {
         let Action::Change(change) = &self.action else { unreachable!("`apply` is never called for INSERT") };
         let is_replicated = matches!(change.scan.placement, Placement::Replicated);
-        let copies = if is_replicated { stores.len() } else { 1 };
         let count = rows.len();
         let table = stores[0].catalog().table(self.table);
 
         size.rows += count;
-        size.bytes += rows.iter().map(FoundRow::bytes).sum::<usize>() * copies;
+        size.bytes += rows.iter().map(FoundRow::bytes).sum::<usize>();
         self.check(*size, table)?;
 
         if self.returning.is_some() {
@@ -408,15 +410,15 @@ impl Write {
             changes[row.partition].push(row.change);
         }
 
-        for (partition, store) in stores.iter_mut().enumerate() {
-            let changes = &changes[if is_replicated { 0 } else { partition }];
-            if !changes.is_empty() {
+        replicated::reclaim_for(self.table, stores, |stores| {
+            for (store, changes) in stores.iter_mut().zip(&changes).filter(|(_, changes)| !changes.is_empty())
+            {
                 dynamic::change_rows(store, self.table, changes)
                     .map_err(|error| storage_error(error.into(), store.catalog()))?;
             }
-        }
 
-        Ok(count as u64)
+            Ok(count as u64)
+        })
     }
 
     /// Enforces the transaction size limits. The error suggests how to split the statement.

@@ -32,6 +32,9 @@ impl Store {
         // Only the leader that prepares a catalog change validates writes for it.
         self.pending_validations.clear();
 
+        // A follower shares nothing, because its partitions apply the log independently.
+        self.unshare();
+
         // The effects are already committed, so applying them records neither undo entries nor new effects.
         self.is_recording = false;
         let result = self.apply_all(effects);

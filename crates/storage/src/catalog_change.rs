@@ -288,6 +288,8 @@ impl Store {
             return Ok(BTreeMap::new());
         }
 
+        self.unshare();
+
         // Compute all migrations before changing anything, so that a failure leaves the store intact.
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let mut migrations: Vec<TableMigration> = Vec::with_capacity(shapes.len());
@@ -334,6 +336,7 @@ impl Store {
             };
 
             table.views.clear();
+            table.is_replicated = catalog.is_replicated(id);
             self.tables.push(table);
             self.views.push(view);
         }
@@ -404,6 +407,10 @@ impl Store {
         // Rows would have to move between partitions, and a store sees only its own.
         if !has_same_partition_column(old, new) && !self.is_empty(id) {
             return Err(CatalogChangeError::Partitioning { table: id });
+        }
+        // A table that becomes replicated is empty, and must not keep its data files.
+        if catalog.is_replicated(id) && !self.catalog.is_replicated(id) {
+            return replaced(Table::new(catalog, id, shape));
         }
 
         let conversion = Conversion::new(id, old, new, now_us);

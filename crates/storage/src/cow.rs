@@ -166,6 +166,12 @@ impl<P> Default for CowPages<P> {
     }
 }
 
+impl<P> Clone for CowPages<P> {
+    fn clone(&self) -> CowPages<P> {
+        self.freeze()
+    }
+}
+
 impl<P> CowPages<P> {
     /// Returns a snapshot. Later writes to either copy do not affect the other.
     pub(crate) fn freeze(&self) -> CowPages<P> {

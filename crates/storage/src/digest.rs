@@ -28,6 +28,10 @@ impl ReadSnapshot {
 
     /// Sums the hashes of the rows whose TTL column is NULL or at least `from`.
     fn digest_from(&self, table: TableId, from: i64) -> u64 {
+        if self.is_borrowed(table) {
+            return 0;
+        }
+
         let definition = self.catalog.table(table);
         let column = definition.ttl.as_ref().map(|ttl| key_column(definition, ttl.column));
         let hash = |row: RowRef<'_>| if time_of(row, column) >= from { row_hash(row) } else { 0 };
@@ -56,7 +60,9 @@ impl Store {
 
     /// Sums the row hashes, which makes the digest independent of the scan order.
     fn table_digest(&self, id: TableId) -> u64 {
-        match &self.table(id).body {
+        let (table, view) = self.owned(id);
+        match &table.body {
+            Body::Rows(_) if table.is_replicated && self.is_borrowing() => 0,
             Body::Rows(_) => self.stream_rows(id).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add),
             // The order of the rows within a key is significant.
             Body::History(history) => {
@@ -84,7 +90,7 @@ impl Store {
                 rows.fold(bounds, u64::wrapping_add)
             }
             Body::View => {
-                let view = self.view(id);
+                let view = view.expect("the view is stored");
                 let values = view.values.rows.pages.iter().map(|(_, row)| row_hash(row).rotate_left(1));
                 let rows = view.rows.pages.iter().map(|(_, row)| row_hash(row));
                 rows.chain(values).fold(0, u64::wrapping_add)
@@ -94,32 +100,36 @@ impl Store {
         }
     }
 
-    /// Returns the allocated memory of each table, stream and view.
+    /// Returns the allocated memory of each table, stream and view. Only the owner reports replicated ones.
     pub fn memory(&self) -> Vec<TableMemory> {
-        let memory_of = |(id, table): (usize, &crate::table::Table)| {
+        let memory_of = |id: TableId| {
+            let (table, view) = self.owned(id);
             let (row_bytes, tail_bytes, lookup_bytes) = match &table.body {
                 Body::Rows(rows) => rows.allocated_bytes(),
                 Body::History(history) => history.allocated_bytes(),
                 Body::Stream(stream) => (stream.allocated_bytes(), 0, 0),
-                Body::View => self.view(id as TableId).allocated_bytes(),
+                Body::View => view.expect("the view is stored").allocated_bytes(),
                 Body::Runs(_) => (0, 0, 0),
             };
 
-            // Counting the groups of a virtual view would scan its source.
-            let rows =
-                if matches!(table.body, Body::Runs(_)) { 0 } else { self.estimated_count(id as TableId) };
+            let rows = match table.body {
+                // Counting the groups of a virtual view would scan its source.
+                Body::Runs(_) => 0,
+                _ if table.is_replicated && !self.owns_replicated() => 0,
+                _ => self.estimated_count(id),
+            };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
             let disk = table.disk.as_deref();
             let tombstone_bytes = disk.map_or(0, DiskRows::allocated_bytes);
             let index_bytes = lookup_bytes + tombstone_bytes + indexes + table.totals.allocated_bytes();
-            let reusable_bytes = self.reusable_bytes(id);
+            let reusable_bytes = table.reusable_bytes(view);
             let (disk_rows, disk_bytes) = match &table.body {
                 Body::Stream(stream) => stream.disk().map_or((0, 0), |disk| disk.size(stream.bounds().0)),
                 _ => disk.map_or((0, 0), |disk| (disk.estimated_count(), disk.image_bytes())),
             };
 
             TableMemory {
-                table: id as TableId,
+                table: id,
                 rows,
                 disk_rows,
                 disk_bytes,
@@ -130,6 +140,6 @@ impl Store {
             }
         };
 
-        self.tables.iter().enumerate().map(memory_of).collect()
+        (0..self.tables.len() as TableId).map(memory_of).collect()
     }
 }

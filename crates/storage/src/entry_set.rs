@@ -7,13 +7,13 @@ use crate::id_table::{IdTable, bytes_tag};
 use std::{collections::BTreeSet, ops::Deref};
 
 /// A set of index entries that dereferences to a `BTreeSet` for reading.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct EntrySet {
     entries: BTreeSet<Box<[u8]>>,
     prefixes: Option<PrefixCounts>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct PrefixCounts {
     /// The number of bytes that follow the prefix in each entry.
     suffix_bytes: usize,

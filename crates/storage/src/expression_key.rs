@@ -9,7 +9,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ExpressionKey {
     expressions: UniqueExpressions,
     columns: Vec<(Slot, Type)>,

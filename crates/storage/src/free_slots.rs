@@ -4,7 +4,7 @@
 use crate::cow::CowPages;
 
 /// Free slots, identified by `S`. The most recently freed slot is reused first.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FreeSlots<S> {
     slots: Vec<S>,
     pages: Vec<PageState>,

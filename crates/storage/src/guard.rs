@@ -2,7 +2,7 @@
 //!
 //! - A row's partition key must belong to the current partition. Calls are routed by key, so a misplaced row
 //!   would never be found.
-//! - Only multi-partition procedures may write replicated tables, which keeps all copies identical.
+//! - Only multi-partition procedures may write replicated tables, and only in the partition that stores them.
 //!
 //! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
 //! already checked. The last integer key is cached, so most checks cost a few instructions.
@@ -113,6 +113,7 @@ impl Store {
     pub(crate) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
         meter::charge(meter::STEPS_PER_ROW);
         self.guard_space()?;
+        self.guard_replicated(table)?;
         if self.shapes[usize::from(table)].layout.is_too_long(row) {
             return Err(WriteError::RowTooLong { table });
         }
@@ -147,6 +148,7 @@ impl Store {
     #[inline]
     pub(crate) fn guard_table(&mut self, table: TableId) -> Result<(), WriteError> {
         meter::charge(meter::STEPS_PER_ROW);
+        self.guard_replicated(table)?;
         if self.guard.scope == Some(Scope::One)
             && self.guard.local.is_some()
             && matches!(self.shapes[usize::from(table)].partitioning, Partitioning::Replicated)
@@ -154,6 +156,25 @@ impl Store {
             return self.reject(WriteError::Replicated { table });
         }
         Ok(())
+    }
+
+    /// Checks that a replicated table has been [reclaimed](crate::replicated::reclaim). A shared table is
+    /// protected even while the guard is off.
+    #[inline]
+    fn guard_replicated(&mut self, table: TableId) -> Result<(), WriteError> {
+        if !self.tables[usize::from(table)].is_replicated {
+            return Ok(());
+        }
+
+        let error = WriteError::Replicated { table };
+        match self.guard.scope {
+            Some(_) if self.is_sharing() || !self.owns_replicated() => self.reject(error),
+            None if self.is_sharing() => Err(error),
+            _ => {
+                self.count_replicated_write();
+                Ok(())
+            }
+        }
     }
 
     #[cold]

@@ -5,17 +5,13 @@ use crate::{
     id_table::{IdTable, bytes_tag},
     keying::{Keying, Probe},
     rows::Rows,
-    shared::SharedRows,
 };
-use std::sync::Arc;
 use tollgate_schema::row::RowRef;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct HashedRows {
     pub(crate) rows: Rows,
     pub(crate) ids: IdTable,
-    /// The version that was last shared with other partitions.
-    pub(crate) shared: Option<Arc<SharedRows>>,
     /// `None` for a heap.
     pub(crate) keying: Option<Keying>,
     /// A buffer for the key of a new row.
@@ -29,7 +25,7 @@ pub(crate) struct Vacancy(u32);
 impl HashedRows {
     pub(crate) fn new(width: usize, has_tails: bool, keying: Option<Keying>) -> HashedRows {
         let rows = Rows::new(width, has_tails);
-        HashedRows { rows, ids: IdTable::default(), shared: None, keying, scratch: Vec::new() }
+        HashedRows { rows, ids: IdTable::default(), keying, scratch: Vec::new() }
     }
 
     pub(crate) fn keying(&self) -> &Keying {
@@ -120,9 +116,7 @@ impl HashedRows {
     /// Returns the bytes allocated for rows, tails and the hash table.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.rows.allocated_bytes();
-        // A shared version has its own copy of the hash table.
-        let copies = if self.shared.is_some() { 2 } else { 1 };
-        (rows, tails, self.ids.allocated_bytes() * copies)
+        (rows, tails, self.ids.allocated_bytes())
     }
 }
 

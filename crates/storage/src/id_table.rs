@@ -7,7 +7,7 @@
 //! The top bits of the tag select a segment, and each segment is resized independently. Entries omit those
 //! bits, which leaves [`ID_BITS`] bits for the ID.
 
-use std::{hint::select_unpredictable, marker::PhantomData, sync::Arc};
+use std::{hint::select_unpredictable, marker::PhantomData};
 
 /// Number of entries that a lookup examines without branching. Nearly all lookups end within them.
 pub(crate) const PROBE_WINDOW: usize = 4;
@@ -44,26 +44,10 @@ impl Id for u32 {
 }
 
 /// A multimap from tags to IDs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct IdTable<I = u32> {
     segments: Box<[Segment; SEGMENTS]>,
-    /// A bit for each segment that has changed since the last call to [`IdTable::share`].
-    changed: u64,
     id: PhantomData<I>,
-}
-
-/// An immutable copy of an [`IdTable`].
-#[derive(Debug)]
-pub(crate) struct SharedIds([Arc<Segment>; SEGMENTS]);
-
-impl SharedIds {
-    /// See [`IdTable::find`].
-    #[inline]
-    pub(crate) fn find(&self, tag: u32, mut is_match: impl FnMut(u32) -> bool) -> Option<u32> {
-        let segment = &self.0[(tag >> (32 - SEGMENT_BITS)) as usize];
-        let slot = segment.position(tag, |id| is_match(id as u32))?;
-        Some(segment.entries[slot] as u32)
-    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -124,7 +108,7 @@ fn fold(x: u64) -> u64 {
 impl<I> Default for IdTable<I> {
     fn default() -> Self {
         let segments = Box::new(std::array::from_fn(|_| Segment::default()));
-        IdTable { segments, changed: 0, id: PhantomData }
+        IdTable { segments, id: PhantomData }
     }
 }
 
@@ -159,15 +143,6 @@ impl<I: Id> IdTable<I> {
         segment.entries[slot] = entry(tag, new.bits());
     }
 
-    /// Returns a copy that reuses the unchanged segments of `last`, the result of the previous call.
-    pub(crate) fn share(&mut self, last: Option<&SharedIds>) -> SharedIds {
-        let changed = std::mem::take(&mut self.changed);
-        SharedIds(std::array::from_fn(|index| match last {
-            Some(last) if changed & (1 << index) == 0 => last.0[index].clone(),
-            _ => Arc::new(self.segments[index].clone()),
-        }))
-    }
-
     /// Iterates over all IDs in unspecified order.
     pub(crate) fn ids(&self) -> impl Iterator<Item = I> {
         let entries = self.segments.iter().flat_map(|segment| &segment.entries);
@@ -193,7 +168,6 @@ impl<I: Id> IdTable<I> {
 
     #[inline]
     fn segment_mut(&mut self, tag: u32) -> &mut Segment {
-        self.changed |= 1 << (tag >> (32 - SEGMENT_BITS));
         &mut self.segments[(tag >> (32 - SEGMENT_BITS)) as usize]
     }
 }

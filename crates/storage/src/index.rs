@@ -28,7 +28,7 @@ use tollgate_schema::{
     types::Type,
 };
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Index {
     /// The indexed columns.
     columns: Vec<KeyColumn>,
@@ -63,7 +63,7 @@ enum RowLookup {
     },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Entries {
     Clustering,
     Fixed(Leaves),
@@ -75,7 +75,7 @@ enum Entries {
 const PREFETCH_DISTANCE: usize = 3;
 
 /// Deferred changes, which are applied in sorted order for cache locality.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Batch {
     entries: Entries,
     removed: Vec<Box<[u8]>>,

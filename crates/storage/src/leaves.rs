@@ -22,7 +22,7 @@ type Padded = [u8; ENTRY_MAX + 1];
 /// A bound greater than every entry.
 const ABOVE_ALL: Padded = [0xFF; ENTRY_MAX + 1];
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Leaves {
     width: usize,
     /// Entries per leaf.
@@ -38,7 +38,7 @@ pub(crate) struct Leaves {
     latest: u32,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Leaf {
     bytes: Box<[u8]>,
     len: usize,

@@ -45,12 +45,12 @@ mod preparation;
 mod read_snapshot;
 mod reclaim;
 mod redistribute;
+pub mod replicated;
 mod rollback;
 mod rows;
 mod runs;
 mod section;
 mod shape;
-mod shared;
 mod slices;
 mod stream;
 mod summaries;
@@ -83,7 +83,6 @@ pub use partition::{IndexRange, Store};
 pub use prefetch::{Extent, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
 pub use read_snapshot::ReadSnapshot;
-pub use shared::SharedRows;
 pub use slices::{HistorySlice, SliceCursor};
 pub use stream::{PendingSlice, StreamSlice};
 pub use summary_window::{NoSummary, Summary, set_summary_capacity};
@@ -147,7 +146,7 @@ pub enum WriteError {
     /// A procedure wrote a row to a partition that does not own its key.
     #[error("cannot write to table {table}: the row belongs to another partition")]
     OtherPartition { table: TableId },
-    /// A single-partition procedure wrote to a replicated table.
+    /// A transaction wrote to a replicated table without [reclaiming](replicated::reclaim) it.
     #[error("table {table} is replicated: only multi-partition procedures can write to it")]
     Replicated { table: TableId },
     /// The transaction [may only delete](Store::allow_only_deletes).
@@ -229,7 +228,10 @@ impl WriteError {
             }
             WriteError::Replicated { table } => {
                 let name = &catalog.table(table).name;
-                format!("{name} is replicated: only multi-partition procedures can write to it")
+                format!(
+                    "{name} is replicated: only multi-partition procedures can write to it (in Rust, through \
+                     `MultiTx::everywhere`)"
+                )
             }
             WriteError::NotNull { table, column } => {
                 let table = catalog.table(table);

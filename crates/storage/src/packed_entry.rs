@@ -9,7 +9,7 @@ use tollgate_schema::{
 };
 
 /// The mapping from row columns to the bits of a packed entry.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PackedLayout {
     parts: Vec<Part>,
     /// The bit position of the row ID, if entries end with one.
@@ -19,7 +19,7 @@ pub(crate) struct PackedLayout {
     zeros: u128,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Part {
     offset: usize,
     width: usize,

@@ -6,6 +6,7 @@ use crate::{
     guard::Guard,
     index::{EntryRange, Index},
     keying::Keying,
+    replicated::Sharing,
     runs::Runs,
     shape::{Shape, shapes},
     stream::PendingSlice,
@@ -53,8 +54,7 @@ pub struct Store {
     /// The constraints that are being added, each of which has seen every write since it was registered.
     pub(crate) pending_validations: Vec<std::sync::Weak<crate::validation::TableValidation>>,
     pub(crate) tier: StoreTier,
-    /// See [`Store::shared_rows`].
-    pub(crate) shared: Option<Arc<crate::SharedRows>>,
+    pub(crate) sharing: Sharing,
     /// The writes that have not been delivered to entity copies.
     pub(crate) copy_changes: Vec<crate::copies::CopyChange>,
     pub(crate) window_wait: crate::window_wait::WindowWait,
@@ -102,7 +102,7 @@ impl Store {
             validator_compiler: None,
             pending_validations: Vec::new(),
             tier: StoreTier::default(),
-            shared: None,
+            sharing: Sharing::default(),
             copy_changes: Vec::new(),
             window_wait: Default::default(),
             edits: Vec::new(),
@@ -128,11 +128,13 @@ impl Store {
 
     #[inline]
     pub(crate) fn table(&self, table: TableId) -> &Table {
-        &self.tables[usize::from(table)]
+        let own = &self.tables[usize::from(table)];
+        if own.is_replicated { self.shared_table(table).map_or(own, |shared| &shared.table) } else { own }
     }
 
     #[inline]
     pub(crate) fn table_mut(&mut self, table: TableId) -> &mut Table {
+        debug_assert!(self.shared_table(table).is_none(), "table {table} is shared and cannot be changed");
         &mut self.tables[usize::from(table)]
     }
 
@@ -142,7 +144,8 @@ impl Store {
     }
 
     pub(crate) fn view(&self, view: TableId) -> &View {
-        self.views[usize::from(view)].as_ref().expect("the view is stored")
+        let stored = self.shared_table(view).map_or(&self.views[usize::from(view)], |shared| &shared.view);
+        stored.as_ref().expect("the view is stored")
     }
 
     /// Looks up a row by primary key, encoded as described in [`crate::key`].

@@ -96,6 +96,8 @@ struct PreparedTable {
     views: Vec<(TableId, View)>,
     /// Whether any rows newer than `last_snapshot` have been copied.
     is_ahead: bool,
+    /// Whether other partitions read the live table.
+    is_shared: bool,
 }
 
 impl Preparation {
@@ -138,6 +140,21 @@ impl Preparation {
             is_used: false,
             tracking: ChangeTracking::Off,
         })
+    }
+
+    /// Adapts a new preparation to one of several partitions, of which only the first has the rows of
+    /// [replicated tables](crate::replicated).
+    #[must_use]
+    pub fn for_partition(mut self, partition: u16) -> Preparation {
+        if partition > 0 {
+            self.tables.retain(|prepared| !self.before.is_replicated(prepared.id));
+            self.validations.retain(|validation| !self.before.is_replicated(validation.table));
+        }
+        for prepared in &mut self.tables {
+            prepared.is_shared = self.before.is_replicated(prepared.id);
+        }
+
+        self
     }
 
     /// Makes the store check written rows against the new constraints until the preparation is dropped. Call
@@ -205,6 +222,7 @@ impl Preparation {
                 let old = self.before.table(prepared.id);
                 let new = self.after.table(prepared.id);
                 matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
+                    && !prepared.is_shared
                     && old.kind == new.kind
                     && old.primary_key == new.primary_key
                     && new.visible().starts_with(old.visible())
@@ -217,8 +235,8 @@ impl Preparation {
     /// Starts tracking writes in the store. After one more snapshot has been copied,
     /// [`Preparation::copy_written`] can take over from [`Preparation::catch_up`].
     ///
-    /// Returns whether all tables support tracking. History tables and the sources of views with SUM do not,
-    /// and rely on snapshots until the end.
+    /// Returns whether all tables support tracking. History tables, shared tables and the sources of views
+    /// with SUM do not, and rely on snapshots until the end.
     ///
     /// If [`Preparation::needs_snapshots`] is true, call `catch_up` at least once before this method.
     pub fn start_tracking(&mut self, store: &mut Store) -> bool {
@@ -460,14 +478,16 @@ impl PreparedTable {
             id_map: None,
             views: Vec::new(),
             is_ahead: false,
+            is_shared: false,
         }
     }
 
     /// Returns whether the prepared table can be brought up to date from the IDs of the written rows alone.
     /// This is not possible if a view has a SUM: the sum may overflow temporarily, and checking the final
-    /// result requires the old and new version of each changed row.
+    /// result requires the old and new version of each changed row. A shared table is immutable between
+    /// transactions, so it cannot hand over a list of written rows.
     fn supports_tracking(&self) -> bool {
-        self.id_map.is_some() && !self.views.iter().any(|(_, view)| view.has_sums())
+        !self.is_shared && self.id_map.is_some() && !self.views.iter().any(|(_, view)| view.has_sums())
     }
 
     /// Copies all rows and returns their number.

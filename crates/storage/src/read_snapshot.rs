@@ -23,6 +23,8 @@ pub struct ReadSnapshot {
     pub(crate) shapes: Arc<[Shape]>,
     pub(crate) tables: Vec<Contents>,
     pub(crate) tiers: Vec<FrozenTier>,
+    /// Whether the replicated tables belong to another partition.
+    is_borrowing: bool,
 }
 
 /// The rows of one table, stream or view, without indexes.
@@ -56,14 +58,14 @@ const _: () = {
 impl Store {
     /// Takes a read snapshot of the partition. This clones about one pointer per megabyte of rows.
     pub fn freeze(&self) -> ReadSnapshot {
-        let freeze = |(id, table): (usize, &crate::table::Table)| match &table.body {
+        let freeze = |id: TableId| match &self.table(id).body {
             Body::Rows(rows) => Contents::Rows(rows.rows.pages.freeze()),
             Body::History(history) => {
                 Contents::History(HistoryPages { pages: history.chunks.freeze(), time: history.time })
             }
             Body::Stream(stream) => Contents::Stream(stream.freeze()),
             Body::View => {
-                let view = self.view(id as TableId);
+                let view = self.view(id);
                 Contents::View {
                     plan: view.plan.clone(),
                     rows: view.rows.pages.freeze(),
@@ -73,11 +75,13 @@ impl Store {
             Body::Runs(plan) => Contents::Runs(plan.clone()),
         };
 
+        let ids = 0..self.tables.len() as TableId;
         ReadSnapshot {
             catalog: self.catalog.clone(),
             shapes: self.shapes.clone(),
-            tables: self.tables.iter().enumerate().map(freeze).collect(),
-            tiers: self.tables.iter().map(FrozenTier::new).collect(),
+            tables: ids.clone().map(freeze).collect(),
+            tiers: ids.map(|id| FrozenTier::new(self.table(id))).collect(),
+            is_borrowing: self.is_borrowing(),
         }
     }
 }
@@ -112,7 +116,13 @@ impl ReadSnapshot {
         });
 
         let (tables, tiers) = parts.unzip();
-        ReadSnapshot { catalog: self.catalog.clone(), shapes: self.shapes.clone(), tables, tiers }
+        ReadSnapshot { catalog: self.catalog.clone(), shapes: self.shapes.clone(), tables, tiers, ..*self }
+    }
+
+    /// Returns whether a table is readable here, but stored by another partition. Snapshot files and digests
+    /// omit such a table.
+    pub(crate) fn is_borrowed(&self, table: TableId) -> bool {
+        self.is_borrowing && self.catalog.is_replicated(table)
     }
 
     /// Returns the contents of the given tables and releases all others. The IDs must be distinct.

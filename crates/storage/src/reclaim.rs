@@ -1,35 +1,52 @@
 //! Returns the memory of deleted rows to the allocator. The contents of the store do not change.
 
-use crate::{Store, table::Body, undo::shrink};
+use crate::{
+    Store,
+    table::{Body, Table},
+    undo::shrink,
+    view::View,
+};
 
 impl Store {
     /// Frees empty pages and oversized buffers. The work is proportional to the deletes since the last call.
     pub fn release_memory(&mut self) {
         for table in &mut self.tables {
-            match &mut table.body {
-                Body::Rows(rows) => rows.rows.release_pages(),
-                Body::History(history) => history.chunks.release_pages(),
-                Body::Stream(_) | Body::View | Body::Runs(_) => {}
-            }
+            table.release_pages();
         }
-
         for view in self.views.iter_mut().flatten() {
-            view.rows.release_pages();
-            view.values.rows.release_pages();
+            view.release_pages();
         }
 
         self.release_pins();
         self.undo.shrink();
         shrink(&mut self.effects);
     }
+}
 
-    pub(crate) fn reusable_bytes(&self, table: usize) -> u64 {
-        match (&self.tables[table].body, &self.views[table]) {
+impl Table {
+    pub(crate) fn release_pages(&mut self) {
+        match &mut self.body {
+            Body::Rows(rows) => rows.rows.release_pages(),
+            Body::History(history) => history.chunks.release_pages(),
+            Body::Stream(_) | Body::View | Body::Runs(_) => {}
+        }
+    }
+
+    /// Returns the free space in the pages of this table, or in those of `view` if it is a view.
+    pub(crate) fn reusable_bytes(&self, view: Option<&View>) -> u64 {
+        match (&self.body, view) {
             (Body::Rows(rows), _) => rows.rows.reusable_bytes(),
             (Body::History(history), _) => history.chunks.reusable_bytes(),
             (_, Some(view)) => view.rows.reusable_bytes(),
             _ => 0,
         }
+    }
+}
+
+impl View {
+    pub(crate) fn release_pages(&mut self) {
+        self.rows.release_pages();
+        self.values.rows.release_pages();
     }
 }
 

@@ -5,7 +5,7 @@ use tollgate_schema::{catalog::TableId, row::RowRef};
 
 impl Store {
     /// Rolls back all changes since `mark` and discards their effects. The caller must discard any of those
-    /// effects that it has already taken.
+    /// effects that it has already taken. To roll back several stores, use [`crate::replicated::roll_back`].
     ///
     /// # Panics
     ///
@@ -82,6 +82,9 @@ impl Store {
         if inverse == Inverse::Catalog {
             self.undo_catalog_change();
             return;
+        }
+        if self.shared_table(table).is_some() {
+            self.unshare();
         }
 
         let width = match &self.views[usize::from(table)] {

@@ -25,7 +25,7 @@ const PAGE_ROWS_MAX: usize = 255;
 const IDS_END: u32 = u32::MAX << 16;
 
 /// The row data of a table, which read snapshots share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RowPages {
     pages: CowPages<BytesPage>,
     tails: Option<Tails>,
@@ -45,7 +45,7 @@ pub(crate) struct RowPages {
 }
 
 /// The row pages of a table and their slot allocator.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rows {
     pub(crate) pages: RowPages,
     /// The IDs of deleted rows. They are reused in LIFO order, so rolling back a delete restores the same ID.

@@ -153,6 +153,7 @@ impl ReadSnapshot {
         for (id, contents) in self.tables.iter().enumerate() {
             let head = (id as TableId).to_le_bytes();
             let rows = match contents {
+                _ if self.is_borrowed(id as TableId) => 0,
                 _ if is_tiered(id as TableId) => self.write_tiered(id as TableId, flush, sink)?,
                 Contents::Rows(pages) => {
                     let mut section = Section::new(sink, ROWS, &head);

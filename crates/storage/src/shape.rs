@@ -44,7 +44,7 @@ pub(crate) enum Partitioning {
     Integer { offset: usize, width: usize },
     /// A VARCHAR or VARBINARY column, at this position in the row's tail.
     Bytes { ordinal: usize },
-    /// A replicated table: every partition has the row.
+    /// A replicated table: every partition can read the row.
     Replicated,
     /// No constraint. This applies to views, streams without a partitioning column, and system tables.
     Unconstrained,

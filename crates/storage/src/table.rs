@@ -26,6 +26,8 @@ pub(crate) struct Table {
     pub(crate) indexes: Vec<Index>,
     /// Whether any index has entries to maintain.
     pub(crate) is_indexed: bool,
+    /// Whether partition 0 stores this for all partitions. See [`crate::replicated`].
+    pub(crate) is_replicated: bool,
     /// The stored views over this table or stream.
     pub(crate) views: Vec<TableId>,
     /// Cached running totals for keys with many rows. Like indexes, they are updated on every write.
@@ -130,6 +132,7 @@ impl Table {
             body,
             indexes,
             is_indexed,
+            is_replicated: catalog.is_replicated(id),
             views: Vec::new(),
             totals: TableTotals::default(),
             disk: None,

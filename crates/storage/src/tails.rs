@@ -91,7 +91,7 @@ pub(crate) struct Tails {
     version: AtomicU64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Class {
     pages: CowPages<[u8; PAGE_BYTES]>,
     /// The free `(page, slot)` pairs.
@@ -150,6 +150,18 @@ impl Class {
     #[cold]
     fn add_page(&mut self) {
         self.pages.set(self.next_page, [0; PAGE_BYTES]);
+    }
+}
+
+impl Clone for Tails {
+    fn clone(&self) -> Tails {
+        Tails {
+            classes: self.classes.clone(),
+            large: self.large.clone(),
+            large_free: self.large_free.clone(),
+            large_used: self.large_used,
+            version: AtomicU64::new(self.version.load(Ordering::Relaxed)),
+        }
     }
 }
 

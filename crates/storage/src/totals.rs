@@ -24,7 +24,7 @@ use std::{
     fmt::Debug,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
 };
-use tollgate_schema::row::RowRef;
+use tollgate_schema::{catalog::TableId, row::RowRef};
 
 /// The memory per covered row at which a key's totals are evicted.
 const ROW_BYTES_MAX: usize = 8;
@@ -94,7 +94,7 @@ pub(crate) struct TimelineColumns {
 }
 
 /// The cached totals of one table. The mutex lets reads update the cache through a shared reference. It is
-/// never contended, because a partition runs on one thread.
+/// contended only in a replicated table, which several partitions read.
 #[derive(Debug, Default)]
 pub(crate) struct TableTotals {
     measures: OnceLock<Mutex<Vec<MeasureTotals>>>,
@@ -151,7 +151,8 @@ impl Store {
     /// Returns `false` if there was nothing to do. Call this between transactions.
     pub fn build_windows(&mut self, rows_max: usize) -> bool {
         let mut has_worked = false;
-        for table in self.tables.iter().filter(|table| table.totals.is_used()) {
+        let tables = (0..self.tables.len() as TableId).map(|id| self.table(id));
+        for table in tables.filter(|table| table.totals.is_used()) {
             has_worked |= table.build_totals(rows_max) || table.build_summary(rows_max);
         }
 

@@ -24,7 +24,7 @@ pub(crate) trait Values {
 pub(crate) struct TransientValues(BTreeMap<Box<[u8]>, u64>);
 
 /// A multiset on copy-on-write pages. Each row has the count in its fixed part and the key in its tail.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoredValues {
     pub(crate) rows: Rows,
     ids: BTreeMap<Box<[u8]>, u32>,

@@ -21,7 +21,7 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
 };
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(crate) plan: Arc<ViewPlan>,
     pub(crate) rows: Rows,

@@ -2,6 +2,7 @@
 
 use crate::Store;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tollgate_schema::catalog::TableId;
 
 #[derive(Debug, Default)]
 pub(crate) struct WindowWait {
@@ -14,7 +15,7 @@ impl Store {
     /// Returns whether [`Store::build_windows`] has work that is worth waiting for. That excludes the windows
     /// of late events, and summaries that did not fit in memory before.
     pub fn is_building_windows(&self) -> bool {
-        self.tables.iter().any(|table| table.totals.is_building())
+        (0..self.tables.len() as TableId).any(|id| self.table(id).totals.is_building())
     }
 
     /// Allows the next transaction to wait, unless waiting is suspended.

@@ -24,7 +24,7 @@ impl RowCounts {
 }
 
 /// A queue of rows in write order. A row may appear more than once.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WrittenRows {
     /// Fixed-size segments. Growing a single large vector would copy it while calls are blocked.
     parts: VecDeque<Vec<WrittenRow>>,

@@ -14,7 +14,7 @@ use tollgate_sql::{
     Datum, PartitionScope,
     embedded::{Prepared, Variables},
 };
-use tollgate_storage::{DeliveryError, Savepoint, WriteError, deliver_copies, typed::Access};
+use tollgate_storage::{DeliveryError, Savepoint, WriteError, deliver_copies, replicated, typed::Access};
 
 const POLICY_CALLS_MAX: usize = 1_000;
 
@@ -196,9 +196,7 @@ impl Host for Call<'_, '_, '_> {
     }
 
     fn roll_back(&mut self, (marks, calls, decision): Self::Savepoint) {
-        for (store, mark) in self.tx.held_stores().iter_mut().zip(marks) {
-            store.rollback_to(mark);
-        }
+        replicated::roll_back(self.tx.held_stores(), marks);
 
         self.uncounted.truncate(calls);
         if let AnyTx::Multi(tx) = &mut self.tx {

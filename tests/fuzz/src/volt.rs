@@ -448,6 +448,11 @@ fn procedure_call(bytes: &[u8]) -> String {
     let mut harness = HARNESS.take().unwrap_or_else(Harness::new);
     let marks = harness.stores.each_ref().map(Store::mark);
     let outcome = invoke(registered, params, &mut harness.stores);
+
+    // A write to a replicated table shares it, but each store is checked on its own.
+    for store in harness.stores.iter_mut().rev() {
+        store.unshare();
+    }
     for ((store, before), mark) in harness.stores.iter_mut().zip(harness.digests).zip(marks) {
         if outcome.is_ok() {
             let mut follower = store::metro_store(&harness.catalog);

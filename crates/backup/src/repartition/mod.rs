@@ -154,14 +154,13 @@ impl Mover<'_> {
             _ if table.partition_column.is_some() => {
                 self.route(name, |from, row| target_of(ring, table, from, row))
             }
-            _ if !table.is_internal() => self.replicate(name, all),
-            "TOLLGATE_DECLARATIONS" => self.replicate(name, all),
+            _ if self.catalog.is_replicated(id) => self.route(name, |_, _| 0),
+            "TOLLGATE_DECLARATIONS" => self.copy_to_all(name),
             "TOLLGATE_COUNTERS" => self.counters(table),
             "TOLLGATE_LAYOUTS" => self.each_row(name, |mover, _, _, row| {
                 let values = decode_row(table, row);
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))
             }),
-            "TOLLGATE_LISTS" => self.replicate(name, 1),
             "TOLLGATE_TOPICS"
             | "TOLLGATE_SCHEMAS"
             | "TOLLGATE_RULESETS"
@@ -229,10 +228,10 @@ impl Mover<'_> {
         self.each_row(table, |mover, id, source, row| mover.insert(target_of(source, row), id, row))
     }
 
-    /// Copies the rows of source 0 to the first `count` targets.
-    fn replicate(&mut self, table: &str, count: usize) -> Result<()> {
+    /// Copies the rows of source 0 to every target.
+    fn copy_to_all(&mut self, table: &str) -> Result<()> {
         self.each_row(table, |mover, id, source, row| match source {
-            0 => (0..count).try_for_each(|target| mover.insert(target, id, row)),
+            0 => (0..mover.targets.len()).try_for_each(|target| mover.insert(target, id, row)),
             _ => Ok(()),
         })
     }

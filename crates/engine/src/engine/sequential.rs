@@ -58,6 +58,9 @@ impl Engine {
             partition.catch_up()?;
             self.unready = self.unready.difference(PartitionSet::one(partition.id));
         }
+
+        let available = self.slots.iter_mut().filter_map(|slot| slot.partition.as_deref_mut());
+        Partition::share_replicated(&mut Vec::from_iter(available));
         Ok(())
     }
 

@@ -14,7 +14,6 @@ use crate::{
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
     sync::atomic::Ordering::Relaxed,
 };
 use tollgate_cluster::planted_bug::PlantedBug;
@@ -23,10 +22,9 @@ use tollgate_procedures::{
     procedure::Code, system_call::SystemCall, tasks::RunShortTaskEverywhere, transaction::Decision,
 };
 use tollgate_rules::runtime::orphans;
-use tollgate_rules::runtime::shared_lists;
 use tollgate_schema::codec::response;
 use tollgate_storage::{
-    DeliveryError, Scope as WriteScope, SharedRows, Store, WriteError, deliver_copies,
+    DeliveryError, Scope as WriteScope, Store, WriteError, deliver_copies, replicated,
     tier::{DiskError, ReadLimit},
 };
 
@@ -49,6 +47,8 @@ impl Job {
         let Request { registered, batch, call, scope, .. } = *request;
         debug_assert!(scope.set.is_subset(self.held), "the job lacks a partition in scope");
 
+        self.share_replicated(scope)?;
+
         // A read is safe to repeat, and storing its reply would turn it into a write.
         let key = if registered.procedure.read_only { None } else { batch.idempotency_key(call) };
         let session = key.map(|key| (self.session_partition(request), key));
@@ -60,7 +60,7 @@ impl Job {
 
         let start = self.replies.bytes.len();
         let bytes_before = self.effect_bytes(scope);
-        let lists = self.publish_lists(scope);
+        let replicated_version = self.partition(scope.ids[0]).store().replicated_version();
         self.savepoints.clear();
         self.push_savepoints(scope);
 
@@ -87,13 +87,14 @@ impl Job {
         debug_assert_eq!(self.savepoints.len(), scope.ids.len(), "unbalanced savepoints");
         self.replies.close_frame(&batch.sink, batch.received_us);
 
-        // Reads in every partition must wait for a change to the lists to commit, so each gets a block.
-        let changed_lists =
-            self.publish_lists(scope).as_ref().map(Arc::as_ptr) != lists.as_ref().map(Arc::as_ptr);
+        // Reads in every partition must wait for a change to a replicated table to commit, so each gets a
+        // block.
+        let changed_replicated =
+            self.partition(scope.ids[0]).store().replicated_version() != replicated_version;
         for (index, &id) in scope.ids.iter().enumerate() {
             let savepoint = self.savepoints[index];
             let partition = self.partition(id);
-            if changed_lists || partition.store().mark() != savepoint {
+            if changed_replicated || partition.store().mark() != savepoint {
                 partition.record_transaction();
             }
         }
@@ -161,24 +162,23 @@ impl Job {
     pub(super) fn roll_back(&mut self, scope: &Scope, first: usize) {
         debug_assert_eq!(self.savepoints.len(), first + scope.ids.len(), "unbalanced savepoints");
 
-        for (index, &id) in (first..).zip(&scope.ids) {
-            let savepoint = self.savepoints[index];
-            self.partition(id).store_mut().rollback_to(savepoint);
-        }
-
-        // The other partitions must not keep seeing list changes that were just undone.
-        self.publish_lists(scope);
+        let savepoints = self.savepoints[first..].iter().copied();
+        replicated::roll_back(&mut stores(&mut self.partitions, scope), savepoints);
     }
 
-    /// Makes the lists of partition 0 visible in the others, and returns their version. Does nothing
-    /// unless `scope` has all partitions, because other calls cannot change the lists.
+    /// Ensures that the partitions in `scope` can read the replicated tables. A node shares them at the start
+    /// of a leader epoch, so a restart is rare.
     #[inline]
-    fn publish_lists(&mut self, scope: &Scope) -> Option<Arc<SharedRows>> {
-        if scope.ids.len() == 1 || !self.is_all(scope) {
-            return None;
+    fn share_replicated(&mut self, scope: &Scope) -> Result<(), Restart> {
+        if scope.ids.iter().all(|id| self.partition(*id).store().can_read_replicated()) {
+            return Ok(());
         }
-        shared_lists::publish(&mut stores(&mut self.partitions, scope));
-        self.partition(1).store().shared_rows().cloned()
+        if !self.is_all(scope) {
+            return Err(Restart::With(PartitionSet::all(self.ring.partitions())));
+        }
+
+        replicated::share(&mut stores(&mut self.partitions, scope));
+        Ok(())
     }
 
     #[inline]
@@ -315,7 +315,7 @@ impl Job {
             }
             (Code::Multi(code), Target::All) => {
                 let mut stores = stores(&mut self.partitions, scope);
-                // Writing a replicated table in only some partitions would make them diverge (invariant 23).
+                // Any other partition may be reading the replicated tables (invariant 23).
                 let write_scope = if is_all { WriteScope::All } else { WriteScope::One };
                 for store in &mut stores {
                     guard(store, write_scope);

@@ -115,6 +115,7 @@ impl Partition {
 
     /// Rolls back to the committed prefix (invariant 2).
     fn step_down(&mut self) {
+        self.store.unshare();
         if self.has_uncommitted_writes() && !PlantedBug::NoRollback.is_planted() {
             self.store.rollback_to(self.committed);
             self.begin_block();
@@ -128,7 +129,6 @@ impl Partition {
         self.transactions = 0;
         self.needs_digest = false;
         self.captures.clear();
-        self.store.unshare();
     }
 
     /// Applies a committed entry. `block` is the entry's block for this partition, if any.
@@ -230,6 +230,11 @@ impl Partition {
     /// Takes a read snapshot and publishes it once its content has committed (invariant 9). Nothing is
     /// published if the node cannot provide the requested freshness. The visit must not write afterward.
     pub fn freeze(&mut self, freshness: Freshness, publish: Publish) {
+        // A query that was queued before the leader epoch began would find the replicated tables empty.
+        if freshness == Freshness::Latest && !self.store.can_read_replicated() {
+            return;
+        }
+
         if self.is_serving {
             let snapshot = self.read_snapshot();
             let publish = Box::new(move |position| publish(PositionedSnapshot { position, ..snapshot }));

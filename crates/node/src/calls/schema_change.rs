@@ -672,8 +672,9 @@ impl Planner {
         }
         self.check_disk_cost(next.catalog())?;
 
-        let known = tiering::view_warnings(self.registry.catalog(), self.registry.policies());
-        warnings.extend(tiering::view_warnings(next.catalog(), next.policies()).difference(&known).cloned());
+        let known = tiering::memory_warnings(self.registry.catalog(), self.registry.policies());
+        warnings
+            .extend(tiering::memory_warnings(next.catalog(), next.policies()).difference(&known).cloned());
 
         // The checks above cover the final state, so that a deployment does not fail only after its builds.
         let mut change = change.stage(&self.registry, &self.builds)?;

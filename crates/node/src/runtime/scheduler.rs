@@ -181,6 +181,10 @@ impl Scheduler {
                     }
                     for event in &batch.events {
                         self.engine.accept_event(event)?;
+                        if let LogEvent::EpochStart(_) = event {
+                            let all = self.engine.all_partitions();
+                            self.engine.visit(Visit::together(all, Partition::share_replicated));
+                        }
                     }
                     batches.push(batch);
                 }

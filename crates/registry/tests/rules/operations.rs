@@ -127,13 +127,14 @@ impl Harness {
     pub(super) fn expire_entries(&mut self) {
         let now_us = self.0.now_us;
         let catalog = self.0.catalog();
-        for store in self.0.stores_mut() {
-            for name in ["TOLLGATE_LISTS", "TOLLGATE_ACTIVE_LEDGERS"] {
-                let table = catalog.find(name).unwrap();
-                store.expire(table, catalog.table(table).ttl.as_ref().unwrap().cutoff(now_us), 100_000);
+        tollgate_storage::replicated::reclaim(&mut Vec::from_iter(self.0.stores_mut()), |stores| {
+            for store in stores {
+                for name in ["TOLLGATE_LISTS", "TOLLGATE_ACTIVE_LEDGERS"] {
+                    let table = catalog.find(name).unwrap();
+                    store.expire(table, catalog.table(table).ttl.as_ref().unwrap().cutoff(now_us), 100_000);
+                }
             }
-            store.release_stale_shared();
-        }
+        });
     }
 
     /// Runs a random mix of events and operator actions. Timers, fraud labels and ledger edits depend on

@@ -1,15 +1,14 @@
 //! Lists that are stored once per node.
 
 use super::operations::{DAY_US, Harness, wallet_with};
-use std::sync::Arc;
 use tollgate_rules::runtime::{
     lists::{ListChange, ListEntry},
     timers::TimersFire,
 };
 
-fn rows(harness: &Harness) -> Vec<usize> {
+fn rows(harness: &mut Harness) -> Vec<u64> {
     let table = harness.0.catalog().find("TOLLGATE_LISTS").unwrap();
-    harness.0.read_snapshots().iter().map(|snapshot| snapshot.scan(table).count()).collect()
+    harness.0.stores_mut().iter().map(|store| store.memory()[usize::from(table)].rows).collect()
 }
 
 /// Lists one device through the API and one through a rule, and checks that all wallets see both.
@@ -35,25 +34,23 @@ fn list_devices(harness: &mut Harness) {
 fn lists_are_stored_in_one_partition() {
     let mut harness = Harness::new(&wallet_with(&[]));
     list_devices(&mut harness);
-    assert_eq!(rows(&harness), [5, 0, 0, 0]);
+    assert_eq!(rows(&mut harness), [5, 0, 0, 0]);
 }
 
 #[test]
-fn expired_entries_leave_the_table_and_its_shared_version() {
+fn expired_entries_leave_the_table() {
     let mut harness = Harness::new(&wallet_with(&[]));
-    let before = rows(&harness);
+    let before = rows(&mut harness);
     let until_us = Some(harness.0.now_us + DAY_US);
     let entry =
         |number| ListEntry { entry: format!("d{number}"), until_us, reason: None, author: None, at_us: 0 };
     let put = (0..2000).map(entry).collect();
     harness.0.call_system(&ListChange { list: "crowded_devices".into(), put, remove: Vec::new() }).unwrap();
     assert_eq!(harness.spend("w", "1", 1, "d7"), "REVIEW");
-    let shared = Arc::downgrade(harness.0.stores_mut()[1].shared_rows().unwrap());
 
     harness.0.now_us += 2 * DAY_US;
     harness.expire_entries();
-    assert_eq!(rows(&harness), before);
-    assert!(shared.upgrade().is_none());
+    assert_eq!(rows(&mut harness), before);
     assert_eq!(harness.0.table("TOLLGATE_FORMER_ENTRIES").rows.len(), 2000);
     assert_eq!(harness.spend("w", "2", 1, "d7"), "PASS");
 }

@@ -42,7 +42,7 @@ fn event_tables_histories_and_declared_tables_are_tiered() {
 
         let names = tables.filter(|table| !table.is_internal()).map(|table| table.name.as_str());
         assert_eq!(Vec::from_iter(names).join(" "), expected, "{ddl}");
-        assert_eq!(tiering::view_warnings(catalog, registry.policies()).len(), warnings, "{ddl}");
+        assert_eq!(tiering::memory_warnings(catalog, registry.policies()).len(), warnings, "{ddl}");
     }
 }
 

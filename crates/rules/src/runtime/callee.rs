@@ -5,7 +5,6 @@ use super::{
     buffers::Buffers,
     cells::ListFormat,
     decide::{Submitted, decide},
-    shared_lists,
     stored_decision::IdentifiedDecision,
     system_tables::Partitions,
     unflagged,
@@ -136,9 +135,6 @@ impl PolicyCallee {
                 // Decision IDs are random, and a transaction can make several decisions.
                 tx.reseed();
                 Partitions::all(tx, &self.policy.sources).deliver_copies()?;
-                if tx.held().len() == tx.partitions() {
-                    shared_lists::publish(tx.stores());
-                }
             }
         }
 

@@ -4,7 +4,6 @@ use super::{
     backfill,
     buffers::with_key,
     label_times::{EarlierRows, LabelLogs, StoredLogs},
-    shared_lists,
 };
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, Routing, clip, with_text_of};
 use std::{cell::Cell, ops::RangeInclusive};
@@ -298,8 +297,8 @@ impl<'a> StoreInputs<'a> {
         let mut contains = |entry: &str| {
             key.truncate(name_bytes);
             key::push_text(Some(entry.as_bytes()), key);
-            shared_lists::find(self.home, lists.table, key).is_some_and(|found| {
-                let until_us = found.integer(lists.until_offset, 8);
+            self.home.find(lists.table, key).is_some_and(|found| {
+                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
                 until_us == NULL_BIGINT || until_us > self.now_us
             })
         };

@@ -2,10 +2,7 @@
 //! system table and can change without a deployment. Deploying a pack creates any missing lists that it
 //! declares.
 
-use super::{
-    shared_lists,
-    system_tables::{IndexKey, Partitions},
-};
+use super::system_tables::{IndexKey, Partitions};
 use crate::{
     formats::tokens::TokenKey,
     model::{DecisionId, LIST_MARKER, ListUse, Policies, TOKEN_PREFIX, hex, parse_id},
@@ -24,7 +21,7 @@ use tollgate_procedures::{
     transaction::{MultiTx, Tx},
 };
 use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY, value::Value};
-use tollgate_storage::{Store, dynamic, key, typed::Access};
+use tollgate_storage::{Store, dynamic, key, replicated, typed::Access};
 use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
 /// The index by list and entry.
@@ -62,12 +59,8 @@ pub(crate) fn add_for_decision(
         return Ok(false);
     }
 
-    // Only partition 0 stores the entry, but publishing it to the others requires holding them all.
-    partitions.require(partitions.every());
-
     let author = format!("{BY_DECISION}{}", hex(id));
-    put_entry(&mut partitions.at(0), TollgateLists { author: Some(&author), ..row })?;
-    partitions.publish_lists();
+    partitions.change_lists(|tx| put_entry(tx, TollgateLists { author: Some(&author), ..row }))?;
     Ok(true)
 }
 
@@ -224,9 +217,7 @@ pub fn deploy(stores: &mut [&mut Store], lists: &[ListUse], now_us: i64) -> Resu
         return Ok(());
     }
 
-    create_missing(stores[0], lists, now_us)?;
-    shared_lists::publish(stores);
-    Ok(())
+    replicated::reclaim(stores, |stores| create_missing(stores[0], lists, now_us))
 }
 
 /// Checks that the lists that a change tokenizes have no plaintext entries. `store` must be partition 0.
@@ -289,20 +280,22 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
 
 /// Applies a [`ListChange`].
 pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
-    let ListChange { list, put, remove } = call;
-    if tx.partition(0).read().tollgate_lists().get(&list, LIST_MARKER).is_none() {
-        let names = names(&mut tx.partition(0), ListNames {})?;
+    tx.everywhere(|tx| Ok(change_entries(tx, call)))?
+}
+
+fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange) -> Result<i64, Abort> {
+    if tx.read().tollgate_lists().get(&list, LIST_MARKER).is_none() {
+        let names = names(tx, ListNames {})?;
         let hint = did_you_mean(&list, names.iter().map(String::as_str));
         return Err(Abort::user(format!("list {list} is not declared in the [lists] of any policy{hint}")));
     }
 
     let now_us = tx.now_us();
     for entry in &remove {
-        archive_entry(&mut tx.partition(0), &list, entry, true)?;
+        archive_entry(tx, &list, entry, true)?;
     }
 
     // The marker records that the list exists, so callers can neither remove nor overwrite it.
-    let mut tx = tx.partition(0);
     let mut removed = 0;
     for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
         removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
@@ -310,7 +303,7 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
 
     for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
         put_entry(
-            &mut tx,
+            tx,
             TollgateLists {
                 list: &list,
                 entry: &entry.entry,

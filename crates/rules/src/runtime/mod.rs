@@ -30,7 +30,6 @@ pub mod retention;
 pub mod routing;
 mod scan_limit;
 pub mod schedules;
-pub mod shared_lists;
 pub mod side_effects;
 pub mod stored_decision;
 pub mod suppression;

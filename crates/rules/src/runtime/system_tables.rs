@@ -5,7 +5,7 @@ use super::{
     buffers::with_key,
     decision_ids,
     inputs::Stores,
-    retention, shared_lists,
+    retention,
     stored_decision::{IdentifiedDecision, Layout, StoredDecision},
 };
 use crate::model::{DataSources, DecisionId, EventTable, Policy, SystemTables};
@@ -21,7 +21,7 @@ use tollgate_procedures::{
 use tollgate_schema::{
     catalog::TableId, decision_tables::DecisionRow, ring::Ring, row::RowRef, types::Type, value::Value,
 };
-use tollgate_storage::{DeliveryError, KeyCheck, KeyTag, Store, deliver_copies, dynamic, key};
+use tollgate_storage::{DeliveryError, KeyCheck, KeyTag, Store, deliver_copies, dynamic, key, replicated};
 
 impl Policy {
     /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
@@ -251,14 +251,14 @@ impl<'a, 's> Partitions<'a, 's> {
 
     /// Looks up a list entry by its encoded key, without requiring any further partition.
     pub(super) fn list_entry(&self, key: &[u8]) -> Option<RowRef<'_>> {
-        shared_lists::find(self.stores[0], self.tables.table_id(TollgateLists::ID), key)
+        let table = self.tables.table_id(TollgateLists::ID);
+        self.stores[0].find(table, key).map(|id| self.stores[0].row(table, id))
     }
 
-    /// Makes the transaction's changes to lists visible to its own rules.
-    pub(super) fn publish_lists(&mut self) {
-        if self.held == self.every() {
-            shared_lists::publish(self.stores);
-        }
+    /// Applies `change`, which writes to the lists, in partition 0. Requires all partitions.
+    pub(super) fn change_lists<T>(&mut self, change: impl FnOnce(&mut Tx<'_>) -> T) -> T {
+        self.require(self.every());
+        replicated::reclaim(self.stores, |stores| change(&mut self.tables.tx(stores[0], self.now_us)))
     }
 
     /// Runs `work` and rolls back its writes if it fails. The transaction continues either way.
@@ -272,11 +272,7 @@ impl<'a, 's> Partitions<'a, 's> {
         let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
         let outcome = work(self);
         if outcome.is_err() {
-            for (store, mark) in self.stores.iter_mut().zip(marks) {
-                store.rollback_to(mark);
-            }
-            // Other partitions may still see list entries that were just rolled back.
-            self.publish_lists();
+            replicated::roll_back(self.stores, marks);
         }
 
         outcome

@@ -161,6 +161,10 @@ fn scan(
         return Ok(to_results(results??, Duration::ZERO));
     }
 
+    // On a follower, only partition 0 can read the replicated tables.
+    let needs_first = request.copy.is_some() && tables.iter().any(|table| job.catalog.is_replicated(*table));
+    let scope = if needs_first { scope.and(PartitionScope::One(0)) } else { scope };
+
     let (shared, age) = freeze(job, scope, request)?;
     for view in shared.iter() {
         job.check_catalog(view.rows.catalog())?;

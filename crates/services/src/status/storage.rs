@@ -83,9 +83,8 @@ impl StorageStatus {
 
         for (index, partition) in partitions.iter().enumerate() {
             for table in &partition.tables {
-                let has_own_rows = index == 0 || !catalog.is_replicated(table.id);
                 let has_own_expiry = index == 0 || catalog.table(table.id).partition_column.is_some();
-                tables[usize::from(table.id)].add(table, has_own_rows, has_own_expiry);
+                tables[usize::from(table.id)].add(table, has_own_expiry);
             }
         }
 
@@ -134,11 +133,9 @@ impl TableStatus {
     }
 
     /// Adds the statistics of the same table in another partition.
-    fn add(&mut self, other: &TableStatus, has_own_rows: bool, has_own_expiry: bool) {
-        if has_own_rows {
-            self.rows += other.rows;
-            self.disk_rows += other.disk_rows;
-        }
+    fn add(&mut self, other: &TableStatus, has_own_expiry: bool) {
+        self.rows += other.rows;
+        self.disk_rows += other.disk_rows;
         self.disk_bytes += other.disk_bytes;
         self.row_bytes += other.row_bytes;
         self.tail_bytes += other.tail_bytes;
@@ -177,7 +174,7 @@ mod tests {
         let expired = |table, rows| ExpiryCounts { table, rows, ..ExpiryCounts::default() };
         let metrics = |partition| PartitionMetrics {
             partition,
-            memory: vec![memory(0, 17), memory(1, 1_000)],
+            memory: vec![memory(0, if partition == 0 { 17 } else { 0 }), memory(1, 1_000)],
             expired: vec![expired(0, 3), expired(1, 5)],
             ..PartitionMetrics::default()
         };

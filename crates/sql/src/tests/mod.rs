@@ -45,7 +45,9 @@ pub(crate) fn environment<'a>(
 /// Moves the rows of all eligible tables to a new disk.
 pub(crate) fn flush(store: &mut Store) -> tier::MemoryDisk {
     let mut disk = tier::MemoryDisk::default();
-    let tables = &(0..).take(store.catalog().tables.len()).collect();
+    let is_alone = store.placement().is_none_or(|(ring, _)| ring.partitions() == 1);
+    let ids = (0..).take(store.catalog().tables.len());
+    let tables = &ids.filter(|id| is_alone || !store.catalog().is_replicated(*id)).collect();
     let options = tier::FlushOptions { tables, bytes_min: 0, cache: &tier::SegmentCache::new(1_000) };
     store.release_to(store.mark());
     assert!(store.install(store.freeze().flush(options, &mut disk).unwrap()));
@@ -69,6 +71,7 @@ impl Database {
             store.set_partition(ring.clone(), partition);
         }
 
+        tollgate_storage::replicated::share(&mut Vec::from_iter(&mut stores));
         Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
     }
 
@@ -153,11 +156,11 @@ impl Database {
         }
 
         let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut work_limit()));
-        for (store, mark) in stores.iter_mut().zip(marks) {
+        for store in &mut stores {
             assert_eq!(store.unguard(), None, "a row was written to the wrong partition");
-            if counts.is_err() {
-                store.rollback_to(mark);
-            }
+        }
+        if counts.is_err() {
+            tollgate_storage::replicated::roll_back(&mut stores, marks);
         }
 
         Ok(counts?.remove(0))

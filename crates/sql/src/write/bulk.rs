@@ -61,7 +61,6 @@ impl Write {
         let table = catalog.table(self.table);
         let validator = constraints::compile(table, self.table);
         let now_us = environment.now_us;
-        let copies = if catalog.is_replicated(self.table) { usize::from(ring.partitions()) } else { 1 };
 
         let mut context = Context::new(self.frame, Partitions::Snapshots(&[]), environment);
         let mut bulk = BulkRows::default();
@@ -94,9 +93,9 @@ impl Write {
             };
             let bytes = row.fixed.len() + row.tail.len();
 
-            bulk.stored_bytes += bytes.max(ROW_BYTES_MIN) * copies;
+            bulk.stored_bytes += bytes.max(ROW_BYTES_MIN);
             if bulk.stored_bytes > bytes_max {
-                return Err(at_line(too_large(bytes_max, copies)));
+                return Err(at_line(too_large(bytes_max)));
             }
 
             context.budget.hold(bytes + size_of::<BulkRow>())?;
@@ -110,12 +109,8 @@ impl Write {
     }
 }
 
-fn too_large(bytes_max: usize, copies: usize) -> SqlError {
-    let mut message = format!("one transaction cannot load more than {} MiB", bytes_max >> 20);
-    if copies > 1 {
-        message += &format!(" (each row counts {copies} times, because the table is not partitioned)");
-    }
-    SqlError::new(ErrorKind::Limit, message)
+fn too_large(bytes_max: usize) -> SqlError {
+    SqlError::new(ErrorKind::Limit, format!("one transaction cannot load more than {} MiB", bytes_max >> 20))
 }
 
 impl BulkRows {
@@ -128,7 +123,6 @@ impl BulkRows {
         let catalog = stores[0].catalog().clone();
         let width = catalog.table(table).layout.fixed_width;
         let is_stream = catalog.table(table).is_stream();
-        let copies = if catalog.is_replicated(table) { stores.len() } else { 1 };
 
         // The node notices growth only after a delay, so reserve memory for the new rows and the log record.
         let usage = Usage { rows: 0, bytes: 2 * self.stored_bytes };
@@ -140,18 +134,16 @@ impl BulkRows {
 
             let (tail, rest) = tails.split_at(*tail_bytes as usize);
             let row = RowRef { fixed: &self.images.fixed[number * width..][..width], tail };
-            for store in &mut stores[usize::from(*partition)..][..copies] {
-                store.assume_validated(true);
-                let stored = if is_stream {
-                    store.append(table, row, environment.now_us).map(drop)
-                } else {
-                    store.insert(table, row)
-                };
-                store.assume_validated(false);
-                stored.map_err(|error| {
-                    storage_error(error.into(), &catalog).within(format_args!("line {line}"))
-                })?;
-            }
+            let store = &mut *stores[usize::from(*partition)];
+            store.assume_validated(true);
+            let stored = if is_stream {
+                store.append(table, row, environment.now_us).map(drop)
+            } else {
+                store.insert(table, row)
+            };
+            store.assume_validated(false);
+            stored
+                .map_err(|error| storage_error(error.into(), &catalog).within(format_args!("line {line}")))?;
 
             tails = rest;
         }

@@ -21,6 +21,7 @@ use tollgate_storage::{
     RowCow, Store,
     dynamic::{self, RowChange},
     key::{self, KeyColumn},
+    replicated,
 };
 
 /// The approximate overhead of an entry in [`Resolution`].
@@ -79,8 +80,6 @@ impl Write {
         let catalog = stores[0].catalog();
         let mut values = Vec::with_capacity(insert.cells.len());
         let table = catalog.table(self.table);
-        let is_replicated = catalog.is_replicated(self.table);
-        let copies = if is_replicated { stores.len() } else { 1 };
 
         let mut row_partitions = SmallVec::<[usize; 4]>::new();
         let mut buffered = 0;
@@ -131,20 +130,23 @@ impl Write {
 
             row_partitions.push(partition);
             size.rows += 1;
-            size.bytes += bytes * copies;
+            size.bytes += bytes;
             self.check(*size, table)?;
             Ok(Flow::Continue)
         })?;
         context.budget.finish()?;
         drop(context);
 
-        for (number, (row, partition)) in values.chunks(insert.cells.len()).zip(&row_partitions).enumerate() {
-            // Views and indexes can make a row expensive to store.
-            if number % 256 == 255 {
-                (environment.watch)(Usage { rows: 0, bytes: buffered })?;
-            }
+        replicated::reclaim_for(self.table, stores, |stores| {
+            for (number, (row, partition)) in
+                values.chunks(insert.cells.len()).zip(&row_partitions).enumerate()
+            {
+                // Views and indexes can make a row expensive to store.
+                if number % 256 == 255 {
+                    (environment.watch)(Usage { rows: 0, bytes: buffered })?;
+                }
 
-            for store in &mut stores[*partition..][..copies] {
+                let store = &mut *stores[*partition];
                 let written = match (resolution.conflicts.get(&number), self.verb) {
                     (Some(None), _) => Ok(()),
                     (Some(change), _) => {
@@ -159,10 +161,10 @@ impl Write {
                     error => error,
                 })?;
             }
-        }
 
-        let skipped = resolution.conflicts.values().filter(|update| update.is_none()).count();
-        Ok((row_partitions.len() - skipped) as u64)
+            let skipped = resolution.conflicts.values().filter(|update| update.is_none()).count();
+            Ok((row_partitions.len() - skipped) as u64)
+        })
     }
 }
 

@@ -48,7 +48,7 @@ impl Pair {
                 let is_local = self.ring.partition_of_value(key) == Some(self.partition);
                 (!is_local).then_some(WriteError::OtherPartition { table })
             }
-            None if def.is_stream() || scope == Scope::All => None,
+            None if def.is_stream() || scope == Scope::All && self.partition == 0 => None,
             None => Some(WriteError::Replicated { table }),
         }
     }

@@ -17,6 +17,7 @@ mod model;
 mod prepared_changes;
 mod random_ddl;
 mod random_work;
+mod replicated;
 mod tiered;
 mod tiered_schemas;
 mod tiered_streams;
