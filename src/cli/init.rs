@@ -36,6 +36,7 @@ impl Init {
         let path = self.config.clone().unwrap_or_else(|| self.dir.join("tollgate.toml"));
         if self.config.is_none() {
             write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
+            choose_partitions(&path)?;
             print_line(&format!("created configuration file {}", path.display()))?;
         }
 
@@ -75,6 +76,19 @@ fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result
     };
 
     file.write_all(sample.as_bytes()).with_context(|| format!("cannot write {display_path}"))
+}
+
+/// Sets the partition count in a new configuration: that of its database if one exists, and otherwise one
+/// that suits this machine.
+fn choose_partitions(path: &Path) -> Result<()> {
+    let config = Config::load(Some(path))?;
+    let partitions =
+        directory::partitions(&config.data_dir).unwrap_or_else(|_| config.recommended_partitions());
+
+    let line = |count: u16| format!("\npartitions = {count}\n");
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text.replacen(&line(Config::default().partitions), &line(partitions), 1);
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Returns the sample configuration for `directory`. The server resolves paths against its working
@@ -118,6 +132,25 @@ mod tests {
         assert_eq!(setting(&Program::Standard, metro), cfg!(feature = "demo").then_some(Enabled));
         assert_eq!(setting(&custom, None), Some(Enabled));
         assert_eq!(setting(&custom, metro), None);
+    }
+
+    #[test]
+    fn partition_count_suits_the_machine_unless_a_database_exists() {
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("tollgate.toml");
+        let init = || {
+            Init { dir: temporary.path().into(), config: None, example: None }
+                .run(&Program::Standard)
+                .unwrap();
+            Config::load(Some(&path)).unwrap()
+        };
+
+        let config = init();
+        assert_eq!(config.partitions, config.recommended_partitions());
+
+        directory::write_new_identity(&config.data_dir, 7).unwrap();
+        fs::remove_file(&path).unwrap();
+        assert_eq!(init().partitions, 7);
     }
 
     #[test]

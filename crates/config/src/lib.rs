@@ -480,17 +480,54 @@ impl Config {
 
     /// Returns the number of executor threads to start, at most one per partition.
     pub fn executor_count(&self) -> usize {
+        self.requested_executors().clamp(1, usize::from(self.partitions))
+    }
+
+    /// Returns a partition count for a new database that lets this machine's executors run in parallel.
+    ///
+    /// The result must be written to the configuration. The default of `partitions` is a constant, so that
+    /// one file means the same on every machine.
+    pub fn recommended_partitions(&self) -> u16 {
+        partitions_for(self.requested_executors())
+    }
+
+    fn requested_executors(&self) -> usize {
         // Cache the count at startup, because a later caller may be pinned to a single core.
         static CORES: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
         let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
-        let requested = if self.executors == 0 { cores - cores / 4 } else { self.executors };
-        requested.clamp(1, usize::from(self.partitions))
+        if self.executors == 0 { cores - cores / 4 } else { self.executors }
     }
+}
+
+/// Returns the smallest power of two from 4 to 128 at which `executors` threads find work.
+///
+/// A decision with three entities locks four random partitions: one per entity and one for its ID. While the
+/// other executors are busy, they hold about `4 * (executors - 1)` of `n` partitions, so a waiting decision
+/// can start with probability `(1 - 4 * (executors - 1) / n)^4`. An executor takes any waiting decision that
+/// can start, so one in four suffices. That requires `n >= 4 / (1 - 0.25^0.25) * (executors - 1)`, or 14
+/// partitions for each executor after the first.
+///
+/// Each partition also costs memory, files and scheduling time, hence the upper limit.
+fn partitions_for(executors: usize) -> u16 {
+    const PER_EXECUTOR: usize = 14;
+
+    let needed = executors.saturating_sub(1).saturating_mul(PER_EXECUTOR);
+    (needed.clamp(4, 128) as u16).next_power_of_two()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partition_count_grows_with_the_executors() {
+        assert_eq!([1, 2, 3, 4, 5, 6, 10, 96].map(partitions_for), [4, 16, 32, 64, 64, 128, 128, 128]);
+
+        for executors in 2..=10 {
+            let held = 4.0 * (executors - 1) as f64;
+            assert!((1.0 - held / f64::from(partitions_for(executors))).powi(4) >= 0.25);
+        }
+    }
 
     #[test]
     fn sample_matches_defaults() {
