@@ -233,21 +233,6 @@ fn repeated_event_does_not_repeat_the_effects_of_a_procedure() {
     assert_like(&client.query("SELECT count(*) FROM payouts"), "T; D 2; C …");
 }
 
-/// Runs the prepared statement `s` with parameters in text format.
-fn execute(client: &mut PostgresClient, values: &[Option<&str>]) -> String {
-    let mut bind = b"\0s\0\0\0".to_vec();
-    bind.extend((values.len() as u16).to_be_bytes());
-    for value in values {
-        bind.extend(value.map_or(-1, |text| text.len() as i32).to_be_bytes());
-        bind.extend(value.unwrap_or_default().as_bytes());
-    }
-    bind.extend([0, 0]);
-
-    client.send("B", bind);
-    client.execute("", 0);
-    client.sync()
-}
-
 #[test]
 fn prepared_call_follows_its_values_procedure_and_session() {
     let (_server, mut client) = start();
@@ -269,18 +254,18 @@ fn prepared_call_follows_its_values_procedure_and_session() {
         ([Some("70000"), None, None], "E 22003: …".to_string()),
         ([None, Some("y"), None], "D y 86400; C CALL".to_string()),
     ] {
-        assert_like(&execute(&mut client, &values), &format!("2; {expected}; Z I"));
+        assert_like(&client.run_prepared(&values), &format!("2; {expected}; Z I"));
     }
 
     let values = [Some("3"), Some("z"), None];
     define(&mut client, "b text, a bigint");
-    assert_eq!(execute(&mut client, &values), "2; D 3 z 86400; C CALL; Z I");
+    assert_eq!(client.run_prepared(&values), "2; D 3 z 86400; C CALL; Z I");
 
     client.query("SET TIME ZONE 'Asia/Tokyo'");
-    assert_eq!(execute(&mut client, &values), "2; D 3 z 54000; C CALL; Z I");
+    assert_eq!(client.run_prepared(&values), "2; D 3 z 54000; C CALL; Z I");
 
     client.query("DROP PROCEDURE echo");
-    assert_like(&execute(&mut client, &values), "2; E 42883: …; Z I");
+    assert_like(&client.run_prepared(&values), "2; E 42883: …; Z I");
 }
 
 #[test]
@@ -306,6 +291,6 @@ fn prepared_call_survives_added_result_columns_and_fails_before_other_changes() 
         ("account_id, balance", "D 1|99997; C CALL"),
     ] {
         define(&mut client, columns);
-        assert_like(&execute(&mut client, &[Some("1")]), &format!("2; {expected}; Z I"));
+        assert_like(&client.run_prepared(&[Some("1")]), &format!("2; {expected}; Z I"));
     }
 }

@@ -3,6 +3,7 @@
 mod call;
 mod ingest;
 mod interfaces;
+mod prepared;
 mod protocol;
 
 use crate::support::{

@@ -83,6 +83,29 @@ fn writes_do_not_reveal_protected_data() {
 }
 
 #[test]
+fn cached_plans_respect_each_caller() {
+    let server = Server::with(&secured());
+    run_sql(&server, "CREATE TABLE people (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40) PERSONAL)");
+    run_sql(&server, "INSERT INTO people VALUES (1, 'ann@mail.example')");
+    add_user_with(&server, "clerk", &["SQLREAD"]);
+    let mut admin = postgres(&server, "admin");
+    let mut clerk = postgres(&server, "clerk");
+
+    for (text, for_admin, for_clerk) in [
+        ("SELECT email FROM people WHERE id = $1", "D ann@mail", "C SELECT 1"),
+        ("INSERT INTO people VALUES ($1) ON CONFLICT DO NOTHING", "C INSERT 0 0", "E 42501"),
+    ] {
+        admin.prepare(text);
+        clerk.prepare(text);
+        for _ in 0..2 {
+            assert!(admin.run_prepared(&[Some("1")]).contains(for_admin), "{text}");
+            let response = clerk.run_prepared(&[Some("1")]);
+            assert!(response.contains(for_clerk) && !response.contains("ann@mail"), "{text}: {response}");
+        }
+    }
+}
+
+#[test]
 fn call_needs_only_permission_for_the_procedure() {
     let server = Server::with(&secured());
     run_sql(&server, "CREATE PROCEDURE answer(OUT n int) LANGUAGE plpgsql AS $$ BEGIN n := 42; END $$");

@@ -166,6 +166,28 @@ impl PostgresClient {
         self.replies().join("; ")
     }
 
+    /// Prepares `text` as the statement `s`, in place of any other.
+    pub(crate) fn prepare(&mut self, text: &str) {
+        self.query("DEALLOCATE ALL");
+        self.send("P", format!("s\0{text}\0\0\0"));
+        assert_eq!(self.sync(), "1; Z I");
+    }
+
+    /// Runs the statement `s` with values in text format.
+    pub(crate) fn run_prepared(&mut self, values: &[Option<&str>]) -> String {
+        let mut bind = b"\0s\0\0\0".to_vec();
+        bind.extend((values.len() as u16).to_be_bytes());
+        for value in values {
+            bind.extend(value.map_or(-1, |text| text.len() as i32).to_be_bytes());
+            bind.extend(value.unwrap_or_default().as_bytes());
+        }
+        bind.extend([0, 0]);
+
+        self.send("B", bind);
+        self.execute("", 0);
+        self.sync()
+    }
+
     pub(crate) fn sync(&mut self) -> String {
         self.send("S", "");
         self.replies().join("; ")

@@ -231,6 +231,7 @@ fn sql_service(core: &Core, change_control: ChangeControl, latency: Arc<Latency>
         )),
         views: Arc::default(),
         call_plans: Arc::default(),
+        statement_plans: Default::default(),
     }
 }
 

@@ -64,6 +64,14 @@ impl Expression {
         if let Expr::Literal(datum) = &self.0 { Some(datum) } else { None }
     }
 
+    /// Returns whether the value depends on the time of the transaction.
+    pub(crate) fn reads_clock(&self) -> bool {
+        fn has_now(expr: &Expr) -> bool {
+            matches!(expr, Expr::Now) || expr.operands().iter().any(has_now)
+        }
+        has_now(&self.0)
+    }
+
     /// Extracts an expression from a plan. Returns `None` if it depends on more than the variables.
     fn extract(expr: &Expr, variables: &[Variable]) -> Option<Expression> {
         fn renumber(expr: &mut Expr, variables: &[Variable]) -> Option<()> {
@@ -89,7 +97,7 @@ impl Expression {
     }
 }
 
-/// A planned statement with PostgreSQL conventions.
+/// A planned statement that reads variables.
 #[derive(Debug)]
 pub struct Prepared {
     pub statement: Statement,
@@ -99,7 +107,8 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Plans one statement. Untyped literals in its select list take the types in `targets`.
+    /// Plans one statement with PostgreSQL conventions. Untyped literals in its select list take the types in
+    /// `targets`.
     ///
     /// # Errors
     ///
@@ -116,7 +125,16 @@ impl Prepared {
             variable.token_role = parameter.token_role;
         }
 
-        Ok(Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables })
+        Ok(Prepared::from_statement(statement, variables, catalog))
+    }
+
+    /// Wraps a statement whose parameters are `variables`.
+    pub(crate) fn from_statement(
+        statement: Statement,
+        variables: Vec<Variable>,
+        catalog: &Catalog,
+    ) -> Prepared {
+        Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables }
     }
 
     /// Returns the slots of the variables that are tokens, including those that the statement makes tokens.

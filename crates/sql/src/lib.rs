@@ -15,6 +15,7 @@ pub mod embedded;
 mod execute;
 mod explain;
 mod expression;
+mod generic;
 mod optimize;
 pub mod plan;
 mod planner;
@@ -28,6 +29,7 @@ mod transaction;
 mod write;
 
 pub use execute::{Clock, Environment, Partitions, SnapshotSource};
+pub use generic::{BoundStatement, GenericPlan};
 pub use planner::procedure_call::{CallParameter, CallPlan, ProcedureCall};
 pub use planner::token_flow::LOSES_TOKEN;
 pub use planner::tokens::{NOT_A_TOKEN, TokenRole};

@@ -103,6 +103,10 @@ impl Query {
         &self.columns
     }
 
+    pub(crate) fn is_explain(&self) -> bool {
+        self.explanation.is_some()
+    }
+
     /// Returns the output of an EXPLAIN without ANALYZE, which needs no partition access.
     pub fn explanation(&self) -> Option<&ResultSet> {
         if self.analysis.is_some() { None } else { self.explanation.as_ref() }

@@ -5,8 +5,8 @@
 //! snapshots to `Transaction::prescan` and then the live stores to `Transaction::run`.
 
 use crate::{
-    ChangeSize, Environment, ErrorKind, PartitionScope, Partitions, ResultSet, SqlError, Statement, Usage,
-    Write,
+    BoundStatement, ChangeSize, Environment, ErrorKind, PartitionScope, Partitions, ResultSet, SqlError,
+    Statement, Usage, Write,
     datum::bytes_of,
     error::Result,
     execute::{Context, scan::StoredRow, sort},
@@ -28,7 +28,7 @@ const SPARE_ROWS: usize = 1_000;
 
 /// The statements of one transaction and the rows matched for them so far.
 pub struct Transaction {
-    statements: Vec<(Statement, Vec<MatchedRows>)>,
+    statements: Vec<(BoundStatement, Vec<MatchedRows>)>,
     /// See [`Transaction::position`].
     position: usize,
     single_partition: Option<u16>,
@@ -95,23 +95,17 @@ struct Search<'s, 'c> {
 
 impl Transaction {
     /// Creates a transaction and determines the partitions that it needs.
-    pub fn new(statements: Vec<Statement>, catalog: &Catalog, ring: &Ring) -> Transaction {
-        let scopes = statements.iter().map(|statement| match statement {
-            Statement::Query(query) => query.partition_scope(ring),
-            Statement::Write(write) => write.partition_scope(catalog, ring),
-        });
+    pub fn new(statements: Vec<impl Into<BoundStatement>>, catalog: &Catalog, ring: &Ring) -> Transaction {
+        let statements =
+            Vec::from_iter(statements.into_iter().map(|statement| (statement.into(), Vec::new())));
+        let scopes = statements.iter().map(|(statement, _)| statement.partition_scope(catalog, ring));
         let single_partition = match scopes.fold(PartitionScope::Any, PartitionScope::and) {
             PartitionScope::One(partition) => Some(partition),
             PartitionScope::None | PartitionScope::Any => Some(0),
             PartitionScope::All => None,
         };
 
-        Transaction {
-            statements: statements.into_iter().map(|statement| (statement, Vec::new())).collect(),
-            position: 0,
-            single_partition,
-            snapshots: Vec::new(),
-        }
+        Transaction { statements, position: 0, single_partition, snapshots: Vec::new() }
     }
 
     /// Returns the transaction's partition, or `None` for a multi-partition transaction.
@@ -191,20 +185,26 @@ impl Transaction {
         for (position, (statement, matched)) in self.statements.iter().enumerate() {
             self.position = position;
             let mut rows = Vec::new();
-            let count = match (statement, prescannable_change(statement)) {
+            let mut bound = Environment {
+                parameters: statement.parameters(),
+                watch: &mut *environment.watch,
+                ..*environment
+            };
+            let count = match (&**statement, prescannable_change(statement)) {
                 (_, Some((write, change))) => {
                     let matched = matched.clone();
-                    let found = finish_search(write, change, matched, &self.snapshots, stores, environment)?;
+                    let found = finish_search(write, change, matched, &self.snapshots, stores, &mut bound)?;
                     write.apply(found, stores, &mut size, &mut rows)?
                 }
                 (Statement::Write(write), _) => {
-                    write.run_returning(stores, environment, &mut size, &mut rows)?
+                    write.run_returning(stores, &mut bound, &mut size, &mut rows)?
                 }
                 (Statement::Query(query), _) => {
-                    rows = query.execute(Partitions::Stores(stores), environment, usize::MAX)?.rows;
+                    rows = query.execute(Partitions::Stores(stores), &mut bound, usize::MAX)?.rows;
                     0
                 }
             };
+            environment.random = bound.random;
 
             for store in stores.iter_mut() {
                 store.release_pins();
@@ -233,6 +233,14 @@ impl Transaction {
 }
 
 impl Statement {
+    /// Returns the partitions that the statement reads or writes.
+    pub fn partition_scope(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
+        match self {
+            Statement::Query(query) => query.partition_scope(ring),
+            Statement::Write(write) => write.partition_scope(catalog, ring),
+        }
+    }
+
     /// Returns the statement if it is a write.
     pub fn as_write(&self) -> Option<&Write> {
         if let Statement::Write(write) = self { Some(write) } else { None }

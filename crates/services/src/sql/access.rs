@@ -9,7 +9,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     mask::Mask,
 };
-use tollgate_sql::{Query, Statement, Verb, Write, system_view::ViewDefinition};
+use tollgate_sql::{BoundStatement, Query, Statement, Verb, Write, system_view::ViewDefinition};
 
 pub(super) fn masks_personal(caller: &Caller) -> bool {
     !caller.privileges().has(Permission::Personal)
@@ -52,9 +52,9 @@ fn check_reads(
 pub(super) fn check_transaction(
     caller: &Caller,
     catalog: &Catalog,
-    statements: &[Statement],
+    statements: &[BoundStatement],
 ) -> Result<(), PermissionDenied> {
-    statements.iter().try_for_each(|statement| match statement {
+    statements.iter().try_for_each(|statement| match &**statement {
         Statement::Query(query) => check_query(caller, catalog, query),
         Statement::Write(write) => check_write(caller, catalog, write),
     })
@@ -87,13 +87,13 @@ fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), 
 pub(super) fn audit_writes(
     caller: &Caller,
     catalog: &Catalog,
-    statements: &[Statement],
+    statements: &[BoundStatement],
     is_trial: bool,
 ) -> Option<String> {
     let mut changed = BTreeSet::new();
     for statement in statements {
         caller.audit_reads(&statement.personal_reads(catalog));
-        let Statement::Write(write) = statement else { continue };
+        let Some(write) = statement.as_write() else { continue };
 
         let name = catalog.table(write.table()).name.as_str();
         match write.verb() {

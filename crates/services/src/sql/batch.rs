@@ -5,8 +5,8 @@
 //! reproduces the results that the client has seen.
 
 use super::{
-    Job, Reason, Request, Scope, SqlService, StatementResult, access, plan_within_budget, prove_leadership,
-    write,
+    Execution, Job, Reason, Request, Scope, SqlService, StatementResult, access, plan_cache,
+    plan_within_budget, prove_leadership, write,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,8 @@ use std::{
 use tollgate_config::limits;
 use tollgate_node::calls::request::{Lane, RequestContext};
 use tollgate_sql::{
-    Datum, ErrorKind, PlanBudget, PlanContext, Random, Script, SqlError, SqlType, Statement, plan,
+    BoundStatement, Datum, ErrorKind, PlanBudget, PlanContext, Random, Script, SqlError, SqlType, Statement,
+    datum::bytes_of, plan,
 };
 use tollgate_sys::clock;
 
@@ -28,6 +29,9 @@ const CACHED_SCRIPTS_MAX: usize = 64;
 
 /// The approximate memory for a plan and its result, apart from expressions and rows.
 const STATEMENT_BYTES: usize = 1 << 10;
+
+/// The approximate work of binding a cached plan. Charging it lets a large batch be canceled.
+const BIND_STEPS: usize = 256;
 
 /// The index of a statement, or a line number in a bulk load, and the parameter values.
 pub type BatchEntry = (usize, Vec<Datum>);
@@ -128,34 +132,61 @@ impl Batch {
         }
     }
 
-    /// Plans each entry with its values, so that it needs only the partitions of its keys.
-    fn plan(&self, context: PlanContext<'_>, budget: &PlanBudget) -> Result<Vec<Statement>, SqlError> {
+    /// Returns the statements of a small batch, if all have cached plans. This needs no planning thread.
+    fn bind(&self, service: &SqlService, request: &Request, scope: &Scope) -> Option<Vec<BoundStatement>> {
+        let bytes: usize = self.chunks.iter().map(Bytes::len).sum();
+        if self.mode == BatchMode::Load || bytes > plan_cache::VALUE_BYTES_MAX {
+            return None;
+        }
+
+        let bind = |(index, values): BatchEntry| {
+            let prepared = &self.statements[index];
+            let execution = prepared.execution(request, scope, &values);
+            let statement = service.statement_plans.bind(execution, service.router.ring())?;
+            prepared.check_columns(&statement).is_ok().then_some(statement)
+        };
+        self.entries().map(bind).collect()
+    }
+
+    /// Plans or binds each entry with its values, so that it needs only the partitions of its keys.
+    fn plan(
+        &self,
+        service: &SqlService,
+        request: &Request,
+        scope: &Scope,
+        budget: &PlanBudget,
+    ) -> Result<Vec<BoundStatement>, SqlError> {
+        let ring = service.router.ring();
         let mut scripts = BTreeMap::new();
         let mut plan_entry = |index: usize, values: Option<&[Datum]>| {
-            let BatchStatement { text, parameter_types, column_types } = &self.statements[index];
+            let prepared = &self.statements[index];
+            let execution = prepared.execution(request, scope, values.unwrap_or_default());
+            budget.hold(STATEMENT_BYTES)?;
+            if let Some(statement) = service.statement_plans.bind(execution, ring) {
+                budget.spend(BIND_STEPS)?;
+                budget.hold(bytes_of(statement.parameters()))?;
+                return prepared.check_columns(&statement).map(|()| statement);
+            }
+
             let unsupported = || SqlError::unsupported("this kind of statement in a batch");
             if scripts.len() == CACHED_SCRIPTS_MAX {
                 scripts.clear();
             }
-
-            let script = match scripts.entry(text) {
+            let script = match scripts.entry(&prepared.text) {
                 Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => entry
-                    .insert(Script::parse_as(text, context.conventions, budget)?.ok_or_else(unsupported)?),
+                Entry::Vacant(entry) => {
+                    let script = Script::parse_as(&prepared.text, request.conventions, budget)?;
+                    entry.insert(script.ok_or_else(unsupported)?)
+                }
             };
 
-            let plans = plan(script, &PlanContext { types: parameter_types, values, ..context })?;
+            let plans = plan(script, &PlanContext { values, ..execution.plan_context() })?;
             let [statement] = <[Statement; 1]>::try_from(plans.statements).map_err(|_| unsupported())?;
-            if !statement.columns().unwrap_or_default().iter().map(|column| &column.sql_type).eq(column_types)
-            {
-                let message =
-                    "the result columns have changed since the statement was prepared; prepare it again";
-                return Err(SqlError::new(ErrorKind::Unsupported, message));
-            }
+            prepared.check_columns(&statement)?;
+            write::check_no_system_view(&statement, &scope.catalog)?;
 
-            write::check_no_system_view(&statement, context.catalog)?;
-            budget.hold(STATEMENT_BYTES)?;
-            Ok(statement)
+            service.statement_plans.learn(execution, script, &statement, ring);
+            Ok(statement.into())
         };
 
         if self.mode == BatchMode::Load {
@@ -164,6 +195,23 @@ impl Batch {
 
         let planned = self.entries().map(|(index, values)| plan_entry(index, Some(&values)));
         planned.zip(0..).map(|(planned, index)| planned.map_err(|error| self.locate(error, index))).collect()
+    }
+}
+
+impl BatchStatement {
+    fn execution<'a>(&'a self, request: &'a Request, scope: &'a Scope, values: &'a [Datum]) -> Execution<'a> {
+        Execution { request, scope, text: &self.text, types: &self.parameter_types, values }
+    }
+
+    /// Checks that `statement` returns the columns that the client expects.
+    fn check_columns(&self, statement: &Statement) -> Result<(), SqlError> {
+        let columns = statement.columns().unwrap_or_default();
+        if columns.iter().map(|column| &column.sql_type).eq(&self.column_types) {
+            return Ok(());
+        }
+
+        let message = "the result columns have changed since the statement was prepared; prepare it again";
+        Err(SqlError::new(ErrorKind::Unsupported, message))
     }
 }
 
@@ -177,17 +225,24 @@ pub(super) async fn attempt(
     let caller = context.caller();
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
-    let planned = plan_within_budget(service, context, {
-        let request = request.clone();
-        let batch = batch.clone();
-        let caller = caller.clone();
-        move |budget| {
-            let statements = batch.plan(request.plan_context(&scope), budget)?;
-            Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
+    let (statements, _plan_memory) = match batch.bind(service, &request, &scope) {
+        Some(statements) => {
+            let mut memory = service.memory_pool.reservation();
+            memory.force_resize(statements.len() * STATEMENT_BYTES);
+            (Ok(access::check_transaction(caller, &catalog, &statements).map(|()| statements)), memory)
         }
-    });
-
-    let (statements, _plan_memory) = planned.await?;
+        None => {
+            let planner = service.clone();
+            let request = request.clone();
+            let batch = batch.clone();
+            let caller = caller.clone();
+            let plan = move |budget: &PlanBudget| {
+                let statements = batch.plan(&planner, &request, &scope, budget)?;
+                Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
+            };
+            plan_within_budget(service, context, plan).await?
+        }
+    };
     if statements.is_err() {
         prove_leadership(service).await?;
     }
@@ -205,7 +260,7 @@ pub(super) async fn attempt(
     }
 
     let insert = match statements.pop() {
-        Some(Statement::Write(insert)) if !batch.chunks.is_empty() => insert,
+        Some(BoundStatement::Specific(Statement::Write(insert))) if !batch.chunks.is_empty() => insert,
         _ => return Ok(vec![StatementResult::Change { rows: 0 }]),
     };
 
@@ -232,5 +287,5 @@ pub(super) async fn attempt(
     let encoder = context.clone();
     let (load, _row_memory, job) =
         context.run(Lane::Query, move || encoder.run_at_low_priority(encode)).await??;
-    write::run(job, vec![Statement::Write(load?)], request).await
+    write::run(job, vec![Statement::Write(load?).into()], request).await
 }

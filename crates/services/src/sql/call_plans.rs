@@ -1,28 +1,17 @@
 //! The plan cache for prepared CALL statements.
 //!
-//! It is shared by all sessions, so it also serves unnamed statements and those that a follower forwards. It
-//! holds only plans that are cheap enough to run on a network thread.
+//! It holds only plans that are cheap enough to run on a network thread.
 
-use super::Request;
-use parking_lot::RwLock;
-use rustc_hash::FxHashMap;
+use super::{
+    Request,
+    plan_cache::{self, PlanCache},
+};
 use std::sync::{Arc, Weak};
 use tollgate_procedures::Procedure;
 use tollgate_sql::{
     CallPlan, Conventions, Datum, SqlType,
     postgres::{self, TimeZone},
 };
-
-/// The number of statements at which the cache is emptied. Applications have far fewer.
-const STATEMENTS_MAX: usize = 256;
-
-/// The number of plans for one statement. Some drivers choose an integer's type by its value.
-const VARIANTS_MAX: usize = 16;
-
-const TEXT_BYTES_MAX: usize = 2 << 10;
-
-/// The total size of the values up to which a call uses a cached plan.
-const VALUE_BYTES_MAX: usize = 16 << 10;
 
 /// A CALL statement that is planned for any values of its placeholders.
 pub(super) struct PreparedCall {
@@ -47,37 +36,26 @@ impl PreparedCall {
 
 /// The cached plans, by the text of their statement.
 #[derive(Default)]
-pub struct CallPlans(RwLock<FxHashMap<String, Vec<Arc<PreparedCall>>>>);
+pub struct CallPlans(PlanCache<PreparedCall>);
 
 impl CallPlans {
     pub(super) fn get(&self, request: &Request) -> Option<Arc<PreparedCall>> {
-        self.0.read().get(&request.text)?.iter().find(|prepared| prepared.matches(request)).cloned()
+        self.0.get(&request.text, |prepared| prepared.matches(request))
     }
 
     /// Stores a plan that was made without the request's values.
     pub(super) fn insert(&self, request: &Request, name: String, procedure: &Arc<Procedure>, plan: CallPlan) {
         let time_zone = request.time_zone.clone();
         let prepared = PreparedCall { name, plan, procedure: Arc::downgrade(procedure), time_zone };
-
-        let mut statements = self.0.write();
-        if statements.len() == STATEMENTS_MAX && !statements.contains_key(&request.text) {
-            statements.clear();
-        }
-
-        let variants = statements.entry(request.text.clone()).or_default();
-        variants.retain(|variant| !variant.matches(request));
-        variants.truncate(VARIANTS_MAX - 1);
-        variants.insert(0, Arc::new(prepared));
+        self.0.insert(&request.text, prepared, |other| other.matches(request));
     }
 }
 
 /// Returns the values for a cached plan, or `None` if the request must be planned with its own values.
 pub(super) fn typed_values(request: &Request) -> Option<Vec<Datum>> {
     let is_cacheable = request.conventions == Conventions::PostgreSql
-        && request.text.len() <= TEXT_BYTES_MAX
-        && !request.values.is_empty()
         && request.values.len() == request.types.len()
-        && request.values.iter().map(Datum::bytes).sum::<usize>() <= VALUE_BYTES_MAX;
+        && plan_cache::is_cacheable(&request.text, &request.values);
     if !is_cacheable {
         return None;
     }

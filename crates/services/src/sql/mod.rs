@@ -10,7 +10,9 @@ mod batch;
 mod call;
 mod call_plans;
 mod error;
+mod plan_cache;
 mod read;
+mod statement_plans;
 pub mod system_procedures;
 mod write;
 
@@ -19,9 +21,11 @@ pub use batch::{Batch, BatchEntry, BatchMode, BatchStatement, Trial};
 pub use call::Notices;
 pub use call_plans::CallPlans;
 pub use error::{Reason, StatementError};
+pub use statement_plans::StatementPlans;
 pub use tollgate_procedures::plpgsql::Diagnostic;
 
 use crate::status::snapshot_cache::SnapshotCache;
+use statement_plans::Execution;
 use std::{sync::Arc, time::Duration};
 use tollgate_casework::system_views;
 use tollgate_config::limits;
@@ -51,8 +55,8 @@ use tollgate_schema::{
     token::Tokenizer,
 };
 use tollgate_sql::{
-    Clock, Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
-    Random, ResultSet, Script, SqlError, SqlType, Statement, system_view::SystemView,
+    BoundStatement, Clock, Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget,
+    PlanContext, Plans, Random, ResultSet, Script, SqlError, SqlType, Statement, system_view::SystemView,
 };
 use tollgate_sys::{
     clock,
@@ -73,6 +77,7 @@ pub struct SqlService {
     pub resources: Arc<RequestResources>,
     pub views: Arc<SnapshotCache>,
     pub call_plans: Arc<CallPlans>,
+    pub statement_plans: StatementPlans,
 }
 
 /// A SQL script and its execution options.
@@ -193,7 +198,7 @@ pub struct Description {
 /// Consecutive statements that share a snapshot or a transaction.
 enum Group {
     Read(Vec<read::Plans>),
-    Write(Vec<Statement>),
+    Write(Vec<BoundStatement>),
 }
 
 impl Group {
@@ -280,12 +285,29 @@ async fn attempt(
     let caller = context.caller();
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
-    let planned = plan_within_budget(service, context, {
-        let request = request.clone();
-        let service = service.clone();
-        move |budget| plan_groups(&request, &scope, &service, budget)
-    });
-    let (groups, _plan_memory) = planned.await?;
+    let new_job = || Job {
+        service: service.clone(),
+        catalog: catalog.clone(),
+        context: context.clone(),
+        now_us: clock::wall_us(),
+    };
+
+    let mut cached = service.statement_plans.bind(Execution::of(&request, &scope), service.router.ring());
+    if let Some(query) = cached.take_if(|statement| statement.as_write().is_none())
+        && let Some(results) = read::run_cached(new_job(), query, request.rows_max).await?
+    {
+        return Ok(results);
+    }
+
+    let (groups, _plan_memory) = match cached {
+        Some(write) => (Ok(Some(vec![Group::Write(vec![write])])), service.memory_pool.reservation()),
+        None => {
+            let request = request.clone();
+            let planner = service.clone();
+            let plan = move |budget: &PlanBudget| plan_groups(&request, &scope, &planner, budget);
+            plan_within_budget(service, context, plan).await?
+        }
+    };
 
     caller.check_revoked()?;
     let uses_only_catalog = match &groups {
@@ -329,13 +351,7 @@ async fn attempt(
             context.restart_timeout();
         }
 
-        let job = Job {
-            service: service.clone(),
-            catalog: catalog.clone(),
-            context: context.clone(),
-            now_us: clock::wall_us(),
-        };
-
+        let job = new_job();
         let writes = matches!(group, Group::Write(_));
         let outcome = match group {
             Group::Read(queries) => {
@@ -434,8 +450,12 @@ fn plan_groups(
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
     let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else { return Ok(None) };
-    let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
+    let execution = Execution::of(request, scope);
+    let plan_context = execution.plan_context();
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
+    if let [statement] = &statements[..] {
+        service.statement_plans.learn(execution, &script, statement, service.router.ring());
+    }
 
     let reads_tables = |statement: &Statement| match statement {
         Statement::Query(query) => query.partition_scope(service.router.ring()) != PartitionScope::None,
@@ -461,11 +481,11 @@ fn plan_groups(
             (Statement::Query(indexed), Some(Group::Read(queries))) => {
                 queries.push(read::Plans { indexed, scanning })
             }
-            (write @ Statement::Write(_), Some(Group::Write(writes))) => writes.push(write),
+            (write @ Statement::Write(_), Some(Group::Write(writes))) => writes.push(write.into()),
             (Statement::Query(indexed), _) => {
                 groups.push(Group::Read(vec![read::Plans { indexed, scanning }]))
             }
-            (write, _) => groups.push(Group::Write(vec![write])),
+            (write, _) => groups.push(Group::Write(vec![write.into()])),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Key and index lookups run in the partitions like procedure calls and need no snapshot. Table scans, and
 //! lookups that exceed their work limit, run on read snapshots on a low-priority thread.
 
-use super::{CLOCK, Job, Reason, Request, StatementResult, random};
+use super::{CLOCK, Job, Reason, Request, StatementResult, access, random};
 use crate::status::snapshot_cache::Snapshots;
 use anyhow::Context as _;
 use parking_lot::MutexGuard;
@@ -16,14 +16,17 @@ use tollgate_node::{
 };
 use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
-    Clock, Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet, SnapshotSource, SqlError,
-    Usage,
+    BoundStatement, Clock, Datum, Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet,
+    SnapshotSource, SqlError, Statement, Usage,
 };
 use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, tier::DiskError};
 use tollgate_sys::{clock, memory_pool::Reservation};
 
 /// The scan rate for which the time limit of a query allows.
 const DISK_BYTES_PER_SECOND_MIN: u64 = 4 << 20;
+
+/// The parameters of a plan that contains its values.
+const NO_PARAMETERS: &[Datum] = &[];
 
 /// The plans for one query, with and without indexes.
 pub(super) struct Plans {
@@ -61,7 +64,13 @@ pub(super) async fn run(
     let fast_path = match scope {
         PartitionScope::None => Some(compute(&job, &queries, request.rows_max).await?),
         _ if !needs_scan && request.copy.is_none() => {
-            Some(look_up(&job, &queries, scope, request.rows_max).await?)
+            let queries = queries.clone();
+            let rows_max = request.rows_max;
+            let execute = move |stores: Partitions<'_>, job: &Job, monitor: Monitor<'_>| {
+                let queries = queries.iter().map(|plans| (&plans.indexed, NO_PARAMETERS));
+                execute_all(queries, stores, job, monitor, limits::LOOKUP_BYTES_MAX, CLOCK, rows_max)
+            };
+            Some(look_up(&job, scope, execute).await?)
         }
         _ => None,
     };
@@ -80,6 +89,33 @@ pub(super) async fn run(
     context.run(Lane::Query, work).await?
 }
 
+/// Authorizes a query with a cached plan and runs it in the partitions. Returns `None` if it exceeds the
+/// limits of a lookup, and needs a plan for read snapshots.
+pub(super) async fn run_cached(
+    job: Job,
+    statement: BoundStatement,
+    rows_max: usize,
+) -> Result<Option<Vec<StatementResult>>, Reason> {
+    let caller = job.context.caller();
+    caller.check_revoked()?;
+    access::check_transaction(caller, &job.catalog, std::slice::from_ref(&statement))?;
+    caller.audit_reads(&statement.personal_reads(&job.catalog));
+
+    let scope = statement.partition_scope(&job.catalog, job.service.router.ring());
+    let execute = move |stores: Partitions<'_>, job: &Job, monitor: Monitor<'_>| {
+        let Statement::Query(query) = &*statement else { unreachable!("the statement is a query") };
+        let queries = std::iter::once((query, statement.parameters()));
+        execute_all(queries, stores, job, monitor, limits::LOOKUP_BYTES_MAX, CLOCK, rows_max)
+    };
+
+    let outcome = look_up(&job, scope, execute).await;
+    caller.check_revoked()?;
+    match outcome? {
+        Err(SqlError { kind: ErrorKind::Limit, .. }) => Ok(None),
+        outcome => Ok(Some(to_results(outcome?, Duration::ZERO))),
+    }
+}
+
 /// Runs short queries that read no table in a planning slot, so that they do not wait for table scans.
 async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
     let context = &job.context;
@@ -87,7 +123,7 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
     let queries = queries.clone();
     let work = move || {
         let mut watch = with_work_limit(limits::TABLELESS_QUERY_ROWS_MAX, job.context.monitor());
-        let queries = queries.iter().map(Plans::without_indexes);
+        let queries = queries.iter().map(|plans| (plans.without_indexes(), NO_PARAMETERS));
         execute_all(
             queries,
             Partitions::Snapshots(&[]),
@@ -129,7 +165,7 @@ fn scan(
         let clock =
             Clock { sleep: Some(|seconds| std::thread::sleep(Duration::from_secs_f64(seconds))), ..CLOCK };
         execute_all(
-            queries.iter().copied(),
+            queries.iter().map(|query| (*query, NO_PARAMETERS)),
             partitions,
             job,
             &mut watch,
@@ -252,9 +288,9 @@ fn to_results(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<Stat
         .collect()
 }
 
-/// Runs the queries in order. Their results share one memory limit.
+/// Runs the queries in order, each with its parameters. Their results share one memory limit.
 fn execute_all<'q>(
-    queries: impl Iterator<Item = &'q Query>,
+    queries: impl Iterator<Item = (&'q Query, &'q [Datum])>,
     partitions: Partitions<'_>,
     job: &Job,
     watch: Monitor<'_>,
@@ -272,9 +308,10 @@ fn execute_all<'q>(
         watch,
     };
 
-    let execute = |query: &Query| {
+    let execute = |(query, parameters): (&Query, &'q [Datum])| {
+        environment.parameters = parameters;
         let result = DiskError::catch(|| query.execute(partitions, &mut environment, rows_max))??;
-        let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
+        let bytes: usize = result.rows.iter().flatten().map(Datum::bytes).sum();
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
 
         // The rows move from the working memory to a reservation that lasts until they are sent.
@@ -325,9 +362,8 @@ type Outcome = Result<Vec<(ResultSet, Reservation)>, SqlError>;
 /// only then is the data they read known to be committed.
 async fn look_up(
     job: &Job,
-    queries: &Arc<[Plans]>,
     scope: PartitionScope,
-    rows_max: usize,
+    execute: impl Fn(Partitions<'_>, &Job, Monitor<'_>) -> Outcome + Send + 'static,
 ) -> Result<Outcome, Reason> {
     let partition = match scope {
         PartitionScope::All => None,
@@ -339,14 +375,9 @@ async fn look_up(
 
     let context = &job.context;
     let job = job.clone();
-    let queries = queries.clone();
     let lookup = context.transact(options, move |stores, monitor| {
         job.check_catalog(stores[0].catalog())?;
-
-        let queries = queries.iter().map(|plans| &plans.indexed);
-        let stores = Partitions::Stores(stores);
-        let results = execute_all(queries, stores, &job, monitor, limits::LOOKUP_BYTES_MAX, CLOCK, rows_max)?;
-        Ok((results, Vec::new()))
+        Ok((execute(Partitions::Stores(stores), &job, monitor)?, Vec::new()))
     });
 
     Ok(lookup.await?)

@@ -17,7 +17,7 @@ use tollgate_node::{
 use tollgate_procedures::tasks::{RunTaskEverywhere, RunTaskInPartition};
 use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
-    Environment, ErrorKind, Outcome, SqlError, Statement, Transaction, Usage, datum::bytes_of,
+    BoundStatement, Environment, ErrorKind, Outcome, SqlError, Statement, Transaction, Usage, datum::bytes_of,
 };
 use tollgate_storage::{Store, tier::DiskError};
 use tollgate_sys::offload;
@@ -46,7 +46,7 @@ pub(super) fn check_no_system_view(statement: &Statement, catalog: &Catalog) -> 
 /// Audits the statements, runs them in one transaction and returns their results.
 pub(super) async fn run(
     job: Job,
-    statements: Vec<Statement>,
+    statements: Vec<BoundStatement>,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, Reason> {
     let caller = job.context.caller().clone();

@@ -13,6 +13,7 @@
 
 mod analytics;
 mod bounds;
+mod generic;
 mod masking;
 mod model;
 mod time_ranges;
