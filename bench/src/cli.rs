@@ -45,6 +45,9 @@ pub(crate) enum Command {
     Taps(TapsArgs),
     /// Compare the CPU cost of systems on a policy with three entities and skewed keys
     Checkout(CheckoutArgs),
+    /// Serve HTTP in front of Redis, for `checkout --contenders redis-http`
+    #[command(hide = true)]
+    RedisGateway { address: std::net::SocketAddr, redis: std::net::SocketAddr },
     /// Plot CPU time, memory and disk space under constant load for several TTL periods
     Soak(SoakArgs),
     /// Measure memory use per card and per stored tap
@@ -183,9 +186,19 @@ impl TapsArgs {
 
 #[derive(Args)]
 pub(crate) struct CheckoutArgs {
-    /// Systems to measure, in order
-    #[arg(long, value_delimiter = ',', default_value = "tollgate,redis,postgres")]
+    /// Systems to measure, in order [default: all; for the production variant, tollgate, redis,
+    /// tollgate-lines and redis-pipelined]
+    #[arg(long, value_delimiter = ',')]
     pub(crate) contenders: Vec<checkout::Kind>,
+    /// Size of the policy
+    #[arg(long, default_value = "small")]
+    pub(crate) variant: checkout::Variant,
+    /// Number of checkouts that the production variant loads first, spread over 35 days
+    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u32).range(10_000..=100_000_000))]
+    pub(crate) history: u32,
+    /// Number of checkouts per batch, for the contenders that receive batches
+    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub(crate) batch: u16,
     /// Number of timed requests for each system
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) checkouts: u32,

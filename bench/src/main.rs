@@ -67,6 +67,7 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
     match command {
         Command::Taps(args) => measure_taps(args, samples)?,
         Command::Checkout(args) => checkout::run(args, samples)?,
+        Command::RedisGateway { address, redis } => checkout::gateway::serve(*address, *redis)?,
         Command::Soak(args) => checkout::soak::run(args, samples)?,
         Command::Memory(args) => {
             report::memory(samples, &node::memory::run(&args.history(), &args.tollgate.options())?)

@@ -1,48 +1,110 @@
 //! The checkout policy on Tollgate, Redis and PostgreSQL. All three sync their log before they respond.
 
-use super::{Kind, workload::Checkout};
+use super::{Kind, Scenario, batches, gateway, workload::Checkout};
 use crate::{
     contenders::{
         Contender, Options,
         postgres::Postgres,
+        process::{self, free_port},
         redis::{Persistence, Redis},
         tollgate::{Purpose, Tollgate},
     },
     load::connection::Connection,
+    machine,
     wire::{
         PreEncoded,
         http::{HttpCodec, post},
         postgres::{self, PostgresCodec},
-        resp::{Form, RespCodec, encode_command},
+        resp::{Form, RespCodec},
     },
 };
-use anyhow::Result;
+use anyhow::{Result, bail};
 use serde_json::json;
-use std::{net::TcpStream, path::Path};
+use std::{
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    process::Command,
+    time::Duration,
+};
+use tempfile::NamedTempFile;
+
+pub(super) const SCHEMA: &str = include_str!("checkouts/schema.sql");
+
+/// The number of checkouts per batch while the history is loaded.
+const LOAD_BATCH: usize = 1_000;
 
 /// A running server with the rules installed.
 pub(super) enum System {
     Tollgate(Tollgate),
-    Redis(Redis),
+    Redis(Redis, Option<Gateway>),
     Postgres(Postgres),
 }
 
+/// A process that runs [`gateway::serve`].
+pub(super) struct Gateway {
+    server: process::Server,
+    address: SocketAddr,
+    _log: NamedTempFile,
+}
+
+impl Gateway {
+    fn start(redis: &Redis) -> Result<Gateway> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        let log = NamedTempFile::new()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["redis-gateway", &address.to_string(), &redis.address.to_string()]);
+
+        let mut server = process::Server::start(&mut command, log.path())?;
+        server.wait_for_port(address, Duration::from_secs(20))?;
+        Ok(Gateway { server, address, _log: log })
+    }
+}
+
+/// Returns the JSON event of a checkout.
+pub(super) fn to_json(Checkout { id, card, device, merchant, cents, at_ms, .. }: &Checkout) -> String {
+    let at_us = at_ms * 1000;
+    json!({ "id": id, "card": card, "device": device, "merchant": merchant, "cents": cents, "at": at_us })
+        .to_string()
+}
+
+impl Checkout {
+    pub(super) fn redis_command(&self) -> Vec<u8> {
+        gateway::command([&self.id, &self.card, &self.device, &self.merchant], self.cents, self.at_ms)
+    }
+}
+
 impl System {
-    pub(super) fn start(kind: Kind, options: &Options) -> Result<System> {
+    /// Starts a server, installs the scenario's rules and loads its history.
+    pub(super) fn start(kind: Kind, scenario: &Scenario, options: &Options) -> Result<System> {
         Ok(match kind {
-            Kind::Tollgate => {
+            Kind::Tollgate | Kind::TollgateLines | Kind::TollgateVolt | Kind::TollgateKafka => {
                 let node = Tollgate::start(options, "sync", Purpose::Speed)?;
-                node.deploy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/checkout/checkouts"))?;
+                let directory = tempfile::tempdir()?;
+                let pack = directory.path().join("checkouts");
+                let policy = format!("{}\n[kafka]\ntopic = {:?}\n", scenario.policy, batches::TOPIC);
+                std::fs::create_dir(&pack)?;
+                std::fs::write(pack.join("schema.sql"), SCHEMA)?;
+                std::fs::write(pack.join("checkout.toml"), policy)?;
+
+                node.deploy(&pack)?;
+                batches::volt(&node, &scenario.history, LOAD_BATCH)?;
                 System::Tollgate(node)
             }
-            Kind::Redis => {
+            Kind::Redis | Kind::RedisHttp | Kind::RedisPipelined => {
                 let redis = Redis::start(Persistence::Always, Form::Packed)?;
-                redis.command(&[b"FUNCTION", b"LOAD", include_bytes!("checkout.lua")])?;
-                System::Redis(redis)
+                redis.command(&[b"FUNCTION", b"LOAD", scenario.function.as_bytes()])?;
+                // One rewrite of the whole history could fall into the short timed phase and dominate it.
+                if !scenario.history.is_empty() {
+                    redis.command(&[b"CONFIG", b"SET", b"auto-aof-rewrite-percentage", b"0"])?;
+                }
+
+                batches::redis(&redis, &scenario.history, LOAD_BATCH)?;
+                let gateway = (kind == Kind::RedisHttp).then(|| Gateway::start(&redis)).transpose()?;
+                System::Redis(redis, gateway)
             }
             Kind::Postgres => {
+                let Some(function) = scenario.sql else { bail!("this variant has no PostgreSQL function") };
                 let postgres = Postgres::start()?;
-                postgres.execute(include_str!("checkout.sql"))?;
+                postgres.execute(function)?;
                 System::Postgres(postgres)
             }
         })
@@ -51,16 +113,23 @@ impl System {
     pub(super) fn version(&self) -> String {
         match self {
             System::Tollgate(node) => node.version(),
-            System::Redis(redis) => format!("Redis {}, Lua function, AOF, appendfsync always", redis.version),
+            System::Redis(redis, gateway) => {
+                let front = if gateway.is_some() { ", behind hyper" } else { "" };
+                format!("Redis {}, Lua function, AOF, appendfsync always{front}", redis.version)
+            }
             System::Postgres(postgres) => postgres.version(),
         }
     }
 
-    pub(super) fn process_id(&self) -> u32 {
+    /// Returns the CPU time that all of the system's processes have used.
+    pub(super) fn cpu_seconds(&self) -> f64 {
         match self {
-            System::Tollgate(node) => node.process_id(),
-            System::Redis(redis) => redis.process_id(),
-            System::Postgres(postgres) => postgres.process_id(),
+            System::Tollgate(node) => machine::cpu_seconds(node.process_id()),
+            System::Redis(redis, gateway) => {
+                let front = gateway.as_ref().map_or(0.0, |gateway| machine::cpu_seconds(gateway.server.id()));
+                machine::cpu_seconds(redis.process_id()) + front
+            }
+            System::Postgres(postgres) => machine::cpu_seconds(postgres.process_id()),
         }
     }
 
@@ -70,9 +139,11 @@ impl System {
     }
 
     pub(super) fn connect(&self) -> Result<Connection<Vec<u8>>> {
+        let http = |address| Connection::new(TcpStream::connect(address)?, Box::new(HttpCodec));
         match self {
-            System::Tollgate(node) => Connection::new(TcpStream::connect(node.http())?, Box::new(HttpCodec)),
-            System::Redis(redis) => {
+            System::Tollgate(node) => http(node.http()),
+            System::Redis(_, Some(gateway)) => http(gateway.address),
+            System::Redis(redis, None) => {
                 Connection::new(redis.connect()?, Box::new(PreEncoded(RespCodec(Form::Packed))))
             }
             System::Postgres(postgres) => {
@@ -85,21 +156,8 @@ impl System {
     pub(super) fn encode(&self, checkout: &Checkout) -> Vec<u8> {
         let Checkout { id, card, device, merchant, cents, at_ms, .. } = checkout;
         match self {
-            System::Tollgate(_) => {
-                let body = json!({
-                    "id": id, "card": card, "device": device, "merchant": merchant, "cents": cents,
-                    "at": at_ms * 1000,
-                });
-                post("/checkout", &body.to_string())
-            }
-            System::Redis(_) => {
-                let cents = cents.to_string();
-                let at_ms = at_ms.to_string();
-                let mut request = Vec::new();
-                let arguments = ["FCALL", "Checkout", "4", id, card, device, merchant, id, &cents, &at_ms];
-                encode_command(&arguments.map(str::as_bytes), &mut request);
-                request
-            }
+            System::Tollgate(_) | System::Redis(_, Some(_)) => post("/checkout", &to_json(checkout)),
+            System::Redis(_, None) => checkout.redis_command(),
             System::Postgres(_) => {
                 let [id, card, device, merchant] = [id, card, device, merchant].map(String::as_bytes);
                 postgres::execute(&[id, card, device, merchant, &cents.to_be_bytes(), &at_ms.to_be_bytes()])
@@ -107,11 +165,38 @@ impl System {
         }
     }
 
+    /// Sends checkouts in batches of `size`. Returns the decisions, unless the protocol does not report them
+    /// as JSON.
+    pub(super) fn send_batches(
+        &self,
+        kind: Kind,
+        checkouts: &[Checkout],
+        size: usize,
+    ) -> Result<Option<Vec<String>>> {
+        match (self, kind) {
+            (System::Tollgate(node), Kind::TollgateVolt) => {
+                batches::volt(node, checkouts, size).map(|()| None)
+            }
+            (System::Tollgate(node), Kind::TollgateKafka) => {
+                batches::kafka(node, checkouts, size).map(|()| None)
+            }
+            (System::Tollgate(node), _) => batches::json_lines(node, checkouts, size).map(Some),
+            (System::Redis(redis, _), _) => batches::redis(redis, checkouts, size).map(Some),
+            (System::Postgres(_), _) => bail!("PostgreSQL is not measured with batches"),
+        }
+    }
+
+    /// Returns the action that is stored for each checkout.
+    pub(super) fn stored_actions(&self, checkouts: &[Checkout]) -> Result<Vec<String>> {
+        let System::Tollgate(node) = self else { bail!("only Tollgate is queried for its decisions") };
+        batches::stored_actions(node, checkouts)
+    }
+
     /// Writes the changed rows to the data files. Redis has only its log, which it rewrites as it grows.
     pub(super) fn checkpoint(&self) -> Result<()> {
         match self {
             System::Tollgate(node) => node.post("/api/v1/admin/snapshot", "{}"),
-            System::Redis(_) => Ok(()),
+            System::Redis(..) => Ok(()),
             System::Postgres(postgres) => postgres.execute("CHECKPOINT"),
         }
     }

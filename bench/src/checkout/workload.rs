@@ -29,9 +29,9 @@ pub(super) struct Checkout {
 
 /// The number of keys and the event rate of a phase.
 pub(super) struct Traffic {
-    cards: u32,
-    shared_devices: u32,
-    merchants: u32,
+    pub(super) cards: u32,
+    pub(super) shared_devices: u32,
+    pub(super) merchants: u32,
     pub(super) interval_ms: i64,
 }
 
@@ -51,17 +51,26 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn new(seed: u64) -> Workload {
-        Workload { random: Random::new(seed), now_ms: START_MS, histories: BTreeMap::new() }
+        Workload::starting_at(seed, START_MS)
     }
 
-    /// Returns the next `count` requests. One in 50 is a retry of an earlier one.
+    pub(super) fn starting_at(seed: u64, now_ms: i64) -> Workload {
+        Workload { random: Random::new(seed), now_ms, histories: BTreeMap::new() }
+    }
+
+    /// Returns the next `count` requests, with the responses of the small policy.
     pub(super) fn take(&mut self, traffic: &Traffic, count: u32) -> Vec<Checkout> {
+        self.with_retries(count, |workload| workload.checkout(traffic))
+    }
+
+    /// Returns `count` requests. One in 50 is a retry of an earlier one, and `next` generates the others.
+    pub(super) fn with_retries(&mut self, count: u32, next: impl Fn(&mut Self) -> Checkout) -> Vec<Checkout> {
         let mut requests: Vec<Checkout> = Vec::new();
         for index in 0..count {
             requests.push(if index > 0 && self.random.one_in(50) {
                 requests[self.random.below(index) as usize].clone()
             } else {
-                self.checkout(traffic)
+                next(self)
             });
         }
 

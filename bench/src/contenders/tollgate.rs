@@ -190,6 +190,11 @@ impl Tollgate {
     /// This does not use `Connection`, because allocating its large buffers causes page faults on new huge
     /// pages. Creating ten of them can stall a load generator that runs at the same time for 50 ms.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
+        self.post_for_body(path, body).map(drop)
+    }
+
+    /// Like [`Tollgate::post`], but returns the body of the response.
+    pub(crate) fn post_for_body(&self, path: &str, body: &str) -> anyhow::Result<Vec<u8>> {
         let mut socket = TcpStream::connect(self.http)?;
         let mut response = Vec::new();
         let mut chunk = [0; 4096];
@@ -207,7 +212,7 @@ impl Tollgate {
                     "{path}: {}",
                     String::from_utf8_lossy(reply.message)
                 );
-                return Ok(());
+                return Ok(reply.message.to_vec());
             }
         }
     }

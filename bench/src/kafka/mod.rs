@@ -11,7 +11,7 @@ mod latency;
 mod measurement;
 mod reader;
 mod recharges;
-mod sender;
+pub(crate) mod sender;
 
 use crate::{
     contenders::{

@@ -45,7 +45,7 @@ impl ProducerContext for Delivered {
     }
 }
 
-pub(super) struct Sender {
+pub(crate) struct Sender {
     producer: BaseProducer<Delivered>,
     topic: String,
 }
@@ -53,7 +53,7 @@ pub(super) struct Sender {
 impl Sender {
     /// Creates a producer with the given librdkafka properties. Fetches the topic's metadata, which creates
     /// the topic if the broker allows it.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         address: SocketAddr,
         topic: &str,
         properties: &[(&str, &str)],
@@ -72,7 +72,7 @@ impl Sender {
     }
 
     /// Sends `value(n)` for each `n` in `0..records` at full speed. Returns acknowledged records per second.
-    pub(super) fn saturate(&self, records: u64, value: impl Fn(u64) -> String) -> anyhow::Result<f64> {
+    pub(crate) fn saturate(&self, records: u64, value: impl Fn(u64) -> String) -> anyhow::Result<f64> {
         let start_ns = now_ns();
         for number in 0..records {
             self.send(&value(number))?;
