@@ -13,6 +13,7 @@ use tollgate_engine::{
     call::{Arrival, Batch, Call, PayloadKind, ReplySink, Target},
     engine::Engine,
     failure::{FailedCall, FailureKind},
+    ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter},
     job::Job,
     limits,
     long_calls::ShortProcedures,
@@ -37,6 +38,7 @@ tollgate_schema_macros::schema! {
 use tables::{Steps, Tables as _};
 
 const PARTITIONS: u16 = 8;
+const NOT_IDEMPOTENT: i64 = -1;
 
 fn key(partition: u16) -> i64 {
     let ring = Ring::new(PARTITIONS);
@@ -85,6 +87,17 @@ impl ReplySink for Outcomes {
     }
 }
 
+fn encode(values: [i64; 3]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut writer = ParamWriter::new(&mut bytes);
+    for value in values {
+        writer.put_i64(value);
+    }
+
+    writer.finish();
+    bytes
+}
+
 struct Harness {
     registry: Arc<Registry>,
     ring: Ring,
@@ -106,19 +119,58 @@ impl Harness {
     }
 
     fn submit(&mut self, name: &str, values: [i64; 3], padding: usize) {
-        let mut bytes = Vec::new();
-        let mut writer = ParamWriter::new(&mut bytes);
-        for value in values {
-            writer.put_i64(value);
-        }
-        writer.finish();
+        let mut bytes = encode(values);
         bytes.extend(vec![0; padding]);
+        self.submit_payload(name, PayloadKind::Parameters, bytes);
+    }
 
+    /// Submits a Kafka batch for the topic partition that `home` stores.
+    fn produce(&mut self, name: &str, home: u16, producer: i64, records: &[[i64; 3]]) {
+        let mut writer = IngestWriter::new(&IngestHeader {
+            routing: 0,
+            topic: 1,
+            part: home.into(),
+            producer,
+            epoch: 0,
+            sequence: 0,
+            count: records.len() as i32,
+            home,
+            dead_letters: None,
+            redacts_records: false,
+            topic_name: "steps",
+        });
+
+        for (offset_delta, values) in (0..).zip(records) {
+            writer.push(&IngestRecord {
+                partition: self.ring.partition_of_int(values[0]),
+                offset_delta,
+                timestamp_ms: 0,
+                call: IngestCall::Parameters(&encode(*values)),
+                key: None,
+                value: None,
+                headers: &[],
+            });
+        }
+
+        self.submit_payload(name, PayloadKind::Ingest, writer.bytes);
+    }
+
+    fn unlocked(&self) -> Vec<u16> {
+        self.engine.partitions().map(|partition| partition.id).collect()
+    }
+
+    /// Returns the number of steps in the unlocked partitions.
+    fn rows(&self) -> usize {
+        let table = self.registry.catalog().find("STEPS").expect("the table exists");
+        self.engine.partitions().map(|partition| partition.store().count(table) as usize).sum()
+    }
+
+    fn submit_payload(&mut self, name: &str, payload_kind: PayloadKind, bytes: Vec<u8>) {
         let calls = vec![Call {
             handle: 0,
             procedure: self.registry.find(name).expect("the procedure is registered"),
             target: Target::All,
-            payload_kind: PayloadKind::Parameters,
+            payload_kind,
             parameters: 0..bytes.len() as u32,
             idempotency_key: None,
         }];
@@ -252,4 +304,53 @@ fn blocked_call_does_not_delay_calls_on_other_partitions() {
     IS_BLOCKED.store(false, SeqCst);
     assert!(blocked.join().unwrap() && conflicting.join().unwrap());
     node.stop();
+}
+
+#[test]
+fn kafka_batch_locks_only_the_partitions_of_its_records() {
+    let mut harness = Harness::new();
+    harness.produce("Step", 0, NOT_IDEMPOTENT, &[[key(1), key(2), 0], [key(1), key(3), 1]]);
+    let mut job = harness.start();
+    assert_eq!(harness.unlocked(), [4, 5, 6, 7], "partition 0 assigns the offsets");
+
+    harness.produce("Step", 4, NOT_IDEMPOTENT, &[[key(5), key(6), 0]]);
+    assert_eq!(harness.settle(), (1, vec![]), "another topic partition does not wait");
+
+    harness.engine.finish(&mut job);
+    assert_eq!(harness.settle(), (1, vec![]));
+    assert_eq!((harness.rows(), harness.engine.counters.restarts), (6, 0));
+
+    harness.produce("Step", 0, 1, &[[key(7), key(7), 0]]);
+    let _job = harness.start();
+    assert!(harness.unlocked().is_empty(), "every partition tracks an idempotent producer");
+}
+
+#[test]
+fn kafka_batches_of_a_topic_partition_keep_their_order() {
+    let narrow = [[key(4), key(5), 0]];
+    let wide = Vec::from_iter((0..PARTITIONS).map(|partition| [key(partition), key(partition), 0]));
+    for second in [&narrow[..], &wide[..]] {
+        let mut harness = Harness::new();
+        harness.submit("Step", [key(1), key(1), 0], 0);
+        let mut job = harness.start();
+
+        // The first batch waits for that call, and the second must not overtake it.
+        harness.produce("Step", 0, NOT_IDEMPOTENT, &[[key(1), key(3), 1]]);
+        harness.produce("Step", 0, NOT_IDEMPOTENT, second);
+        harness.engine.run_queued(1);
+        assert_eq!(harness.rows(), 0);
+
+        harness.engine.finish(&mut job);
+        let _first = harness.start();
+        assert_eq!(harness.unlocked(), [2, 4, 5, 6, 7]);
+        assert_eq!(harness.settle().0, 1);
+    }
+}
+
+#[test]
+fn kafka_batch_with_incomplete_footprint_is_restarted_and_applied_once() {
+    let mut harness = Harness::new();
+    harness.produce("Unforeseen", 0, NOT_IDEMPOTENT, &[[key(1), key(1), 0], [key(1), key(5), 1]]);
+    assert_eq!(harness.settle(), (1, vec![]));
+    assert_eq!((harness.rows(), harness.engine.counters.restarts), (4, 1));
 }

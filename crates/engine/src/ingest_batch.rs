@@ -87,6 +87,15 @@ pub enum IngestCall<'a> {
     Unreadable(&'a str),
 }
 
+impl<'a> IngestCall<'a> {
+    pub(crate) fn parameters(self) -> Option<&'a [u8]> {
+        match self {
+            IngestCall::Parameters(parameters) => Some(parameters),
+            IngestCall::Unreadable(_) => None,
+        }
+    }
+}
+
 /// An encoder of ingest batches.
 pub struct IngestWriter {
     pub bytes: Vec<u8>,

@@ -11,6 +11,7 @@ use crate::{
     counters::{JobCounters, Sample},
     engine::Stopwatch,
     failure::{Failure, FailureKind},
+    ingest_batch::IngestReader,
     limits,
     long_calls::ShortProcedures,
     partition::{CallOutcome, FatalError, Partition},
@@ -66,6 +67,10 @@ impl Work {
             let batch = &*self.batches[batch as usize];
             (batch, &batch.calls[call as usize])
         })
+    }
+
+    pub(crate) fn has_ingest_batch(&self) -> bool {
+        self.remaining().any(|(_, call)| call.payload_kind == PayloadKind::Ingest)
     }
 }
 
@@ -355,8 +360,15 @@ impl Job {
                 && held.any(|partition| partition.store().is_tiered())
             {
                 let stores = &self.partitions[..];
-                let parameters = request.parameters();
-                let reads = read_ahead::missing(policy, &self.ring, stores, parameters, request.now_us);
+                let missing =
+                    |parameters| read_ahead::missing(policy, &self.ring, stores, parameters, request.now_us);
+                let reads = match request.call.payload_kind {
+                    PayloadKind::Parameters => missing(request.parameters()),
+                    PayloadKind::Ingest => {
+                        let (_, records) = IngestReader::new(request.parameters());
+                        records.filter_map(|record| record.call.parameters()).flat_map(missing).collect()
+                    }
+                };
                 if !reads.is_empty() {
                     return Err(Restart::After(reads));
                 }

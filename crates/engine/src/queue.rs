@@ -134,6 +134,12 @@ impl<T: Default> Queue<T> {
     }
 
     pub(crate) fn push_exclusive(&mut self, partitions: PartitionSet) -> EntryId {
+        self.push_exclusive_with_keys(Footprint { partitions, ..Footprint::default() })
+    }
+
+    /// Adds an exclusive entry that is also ordered with the entries that share a key with it.
+    pub(crate) fn push_exclusive_with_keys(&mut self, footprint: Footprint) -> EntryId {
+        let partitions = footprint.partitions;
         let id = self.allocate(partitions);
         self.entries[id].order.partitions = partitions;
         for partition in partitions.iter() {
@@ -144,6 +150,7 @@ impl<T: Default> Queue<T> {
             lane.push_back(Turn { id, is_multi_partition: partitions.len() > 1, followers: Vec::new() });
         }
 
+        self.order_by_keys(id, footprint);
         self.unblock(id);
         id
     }
@@ -158,6 +165,13 @@ impl<T: Default> Queue<T> {
             }
         }
 
+        self.order_by_keys(id, footprint);
+        self.entries[id].is_keyed = true;
+        self.unblock(id);
+        id
+    }
+
+    fn order_by_keys(&mut self, id: EntryId, footprint: Footprint) {
         for key in &footprint.keys {
             // A footprint can list a key twice, and an entry must not wait for itself.
             if let Some(previous) = self.last_with_key.insert(*key, id).filter(|previous| *previous != id) {
@@ -167,9 +181,6 @@ impl<T: Default> Queue<T> {
         }
 
         self.entries[id].order.keys = footprint.keys;
-        self.entries[id].is_keyed = true;
-        self.unblock(id);
-        id
     }
 
     /// Returns the exclusive entry for exactly these partitions to which more work can be appended, if any.

@@ -1,7 +1,10 @@
 //! Prepares a batch for the queue. The submitting thread does this, so that the engine does not have to
 //! decode parameters while it is locked.
 
-use crate::call::{Batch, Call, PayloadKind, Target};
+use crate::{
+    call::{Batch, Call, PartitionId, PayloadKind, Target},
+    ingest_batch::IngestReader,
+};
 use std::{
     collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -9,11 +12,20 @@ use std::{
 };
 use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::{Footprint, PartitionSet, Procedure};
-use tollgate_registry::Registry;
+use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_schema::ring::Ring;
 
-/// A call's footprint, and the partition of its event if it is a decision.
-pub(crate) type Keys = (Footprint, Option<u16>);
+/// Maximum size of an ingest batch whose records are examined. A larger one is likely to need all partitions.
+const INGEST_BYTES_MAX: usize = 64 << 10;
+
+/// The locks and the order of a call that has a footprint.
+pub(crate) struct Keys {
+    pub footprint: Footprint,
+    /// The partition of the event, if the call is a decision.
+    pub home: Option<PartitionId>,
+    /// Whether the footprint lacks keys, so that the call must be ordered by its partitions too.
+    pub is_exclusive: bool,
+}
 
 /// A batch with the footprints of its calls.
 pub struct Submission {
@@ -32,24 +44,15 @@ impl Submission {
     /// Computes the footprints. Single-partition calls are cheaper to order by partition, so they get one
     /// only if `is_tiered`, that is, if they may have to wait for the disk.
     pub fn new(batch: Batch, registry: &Registry, ring: &Ring, is_tiered: bool) -> Submission {
-        let is_candidate = |(_, call): &(usize, &Call)| {
-            (is_tiered || call.target == Target::All) && call.payload_kind == PayloadKind::Parameters
-        };
-        let footprints = batch.calls.iter().enumerate().filter(is_candidate).filter_map(|(index, call)| {
-            let registered = registry.get(call.procedure);
-            let parameters = batch.parameters(call);
-            let footprint = footprint(&registered.procedure, ring, parameters)?;
-            match call.target {
-                Target::Partition(id) => {
-                    // The footprint becomes the call's locks, so it is unusable without the call's partition.
-                    footprint.partitions.contains(id).then_some((index, (footprint, Some(id))))
-                }
-                Target::All => {
-                    let home =
-                        registered.policy.as_ref().and_then(|policy| policy.partition_of(ring, parameters));
-                    Some((index, (footprint, home)))
-                }
-            }
+        let footprints = batch.calls.iter().enumerate().filter_map(|(index, call)| {
+            let registered = || registry.get(call.procedure);
+            let keys = match (call.payload_kind, call.target) {
+                (PayloadKind::Ingest, Target::All) => ingest_keys(registered(), ring, batch.parameters(call)),
+                (PayloadKind::Ingest, Target::Partition(_)) => None,
+                (PayloadKind::Parameters, Target::Partition(_)) if !is_tiered => None,
+                (PayloadKind::Parameters, _) => call_keys(registered(), ring, call, batch.parameters(call)),
+            };
+            Some((index, keys?))
         });
 
         Submission {
@@ -60,6 +63,50 @@ impl Submission {
             needs_executor: is_tiered,
         }
     }
+}
+
+fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, parameters: &[u8]) -> Option<Keys> {
+    let footprint = footprint(&registered.procedure, ring, parameters)?;
+    let home = match call.target {
+        // The footprint becomes the call's locks, so it is unusable without the call's partition.
+        Target::Partition(id) if !footprint.partitions.contains(id) => return None,
+        Target::Partition(id) => Some(id),
+        Target::All => registered.policy.as_ref().and_then(|policy| policy.partition_of(ring, parameters)),
+    };
+
+    Some(Keys { footprint, home, is_exclusive: false })
+}
+
+/// Combines the footprints of the records of a multi-partition ingest batch.
+fn ingest_keys(registered: &RegisteredProcedure, ring: &Ring, bytes: &[u8]) -> Option<Keys> {
+    let (header, mut records) = IngestReader::new(bytes);
+    // Every partition tracks the sequence numbers of an idempotent producer (invariant 25).
+    if header.producer >= 0 {
+        return None;
+    }
+
+    // This key keeps the batches of a topic partition in order, even if their records are unrelated.
+    let mut order = Footprint::default();
+    order.add_in(header.home, (header.topic, header.part));
+
+    let all = PartitionSet::all(ring.partitions());
+    let mut combined = order.clone();
+    let is_narrow = bytes.len() <= INGEST_BYTES_MAX
+        && records.all(|record| {
+            // This partition stores the dead letter if the record fails.
+            combined.partitions.insert(record.partition);
+            if let Some(parameters) = record.call.parameters() {
+                let Some(footprint) = footprint(&registered.procedure, ring, parameters) else {
+                    return false;
+                };
+                combined.partitions = combined.partitions.union(footprint.partitions);
+                combined.keys.extend(footprint.keys);
+            }
+            combined.partitions != all
+        });
+
+    let footprint = if is_narrow { combined } else { Footprint { partitions: all, ..order } };
+    Some(Keys { footprint, home: None, is_exclusive: !is_narrow })
 }
 
 /// Returns a call's footprint, unless the procedure has none, panics or returns an invalid one.

@@ -84,7 +84,8 @@ impl Engine {
         let mut with_tail = PartitionSet::EMPTY;
         for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
             let is_keyed = footprints.front().is_some_and(|(keyed, _)| *keyed == index);
-            let phase = is_keyed.then_some(call.procedure);
+            // Each Kafka request has its own sink, so the next one would overtake a waiting ingest batch.
+            let phase = (is_keyed && call.payload_kind == PayloadKind::Parameters).then_some(call.procedure);
             if phase != connection.phase && connection.references > 0 {
                 // `release_batch` continues from here once the current phase has run.
                 submission.next = index;
@@ -94,7 +95,7 @@ impl Engine {
             connection.phase = phase;
             let footprint = if is_keyed { footprints.pop_front().map(|(_, keys)| keys) } else { None };
             let (partitions, slot) = match (&footprint, call.target) {
-                (Some((footprint, _)), _) => (footprint.partitions, None),
+                (Some(keys), _) => (keys.footprint.partitions, None),
                 (None, Target::All) => (self.all_partitions(), None),
                 (None, Target::Partition(id)) if id < self.ring.partitions() => {
                     (PartitionSet::one(id), Some(usize::from(id)))
@@ -160,10 +161,15 @@ impl Engine {
         footprint: Option<Keys>,
         epoch: Option<LeaderEpoch>,
     ) -> EntryId {
-        if let Some((footprint, home)) = footprint {
-            let id = self.queue.push_keyed(footprint, home);
+        if let Some(Keys { footprint, home, is_exclusive }) = footprint {
+            let id = if is_exclusive {
+                self.queue.push_exclusive_with_keys(footprint)
+            } else {
+                self.queue.push_keyed(footprint, home)
+            };
+
             let work = &mut self.queue.entry(id).work;
-            work.is_keyed = true;
+            work.is_keyed = !is_exclusive;
             work.needs_executor = true;
             work.leader_epoch = epoch;
             return id;
@@ -405,13 +411,12 @@ impl Engine {
             Some(Restart::With(partitions)) => {
                 work.restarts += 1;
                 self.counters.restarts += 1;
-                let is_bulk = work.remaining().len() > RESTARTS_MAX as usize
-                    || work.remaining().any(|(_, call)| call.payload_kind == PayloadKind::Ingest);
+                let is_bulk = work.remaining().len() > RESTARTS_MAX as usize || work.has_ingest_batch();
                 let needs_all = is_bulk || work.restarts > RESTARTS_MAX;
                 entry.locks = if needs_all { all } else { entry.locks.union(partitions) };
             }
             Some(Restart::Windows(now_us)) => {
-                work.delays_other_keys = is_full || !work.is_keyed;
+                work.delays_other_keys = is_full || !work.is_keyed || work.has_ingest_batch();
                 work.waiting_since_us.get_or_insert(now_us);
                 work.needs_executor = true;
                 self.queue.renew_ticket(id);

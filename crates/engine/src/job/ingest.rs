@@ -36,7 +36,9 @@ impl Job {
         let home = [request.home()];
         let is_multi = call.target == Target::All;
         let owners = if is_multi { &scope.ids[..] } else { &home[..] };
-        let share_of = |partition| if is_multi { usize::from(partition) } else { 0 };
+        let position = |partition| scope.set.position(partition).expect("the batch locks its shares");
+        let share_of = |partition| if is_multi { position(partition) } else { 0 };
+        debug_assert!(!is_multi || header.producer < 0 || self.is_all(scope), "a sequence would have a gap");
 
         // Check every share before running any record, because one rejection applies to the whole batch.
         let mut shares: Vec<_> = owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect();
@@ -58,9 +60,9 @@ impl Job {
 
         // A retry runs only the shares that the earlier attempt did not commit (invariant 25).
         let records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
-        let mut prefetcher = Prefetcher::new(records.clone().map(|record| match record.call {
-            IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, home[0], parameters),
-            IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, home[0], &[]),
+        let mut prefetcher = Prefetcher::new(records.clone().map(|record| {
+            let partition = if is_multi { record.partition } else { home[0] };
+            UpcomingCall::in_partition(registered, partition, record.call.parameters().unwrap_or_default())
         }));
         let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
         let mut narrow = Scope::default();
@@ -104,12 +106,14 @@ impl Job {
         // Try the record's footprint first, so that its cost does not depend on the partition count.
         if request.call.target == Target::All
             && let Some(footprint) = submission::footprint(&registered.procedure, &self.ring, parameters)
+            // A deployment may have changed the footprint since the batch was queued.
+            && footprint.partitions.is_subset(request.scope.set)
         {
             narrow.assign(footprint.partitions);
             attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
         }
 
-        // The batch already holds its partitions, so a footprint that was too small needs no real restart.
+        // If the footprint was too small, the other partitions of the batch may be enough.
         let result = match attempt {
             None | Some(Err(Rollback::Restart(Restart::With(_)))) => self.try_record(request, parameters),
             Some(result) => result,
