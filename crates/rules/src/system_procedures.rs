@@ -48,7 +48,8 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         }),
         with_policies(policies, suppression::list).read_only(),
         with_policies(policies, suppression::list_rules).read_only(),
-        with_policies(policies, timers::fire),
+        timers::due_procedure(policies),
+        with_footprint(policies, timers::fire, |_, _, call| call.footprint()),
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),
     ]

@@ -94,7 +94,7 @@ const PREEMPT_AFTER: Duration = CHECK_INTERVAL;
 /// Preemption threshold for procedures that do bounded work. They are slow only on an overloaded machine, and
 /// interrupting them could make a Kafka producer resend a batch out of order.
 const BOUNDED_PREEMPT_AFTER: Duration = Duration::from_secs(1);
-/// Default time limit for delayed and scheduled rules, which block all partitions and can be retried.
+/// Default time limit for delayed and scheduled rules, which block other calls and can be retried.
 const BACKGROUND_RULES_MS: u64 = 1_000;
 /// Running time after which a call is logged.
 const WARN_AFTER: Duration = Duration::from_secs(1);

@@ -10,10 +10,13 @@ use tollgate_rules::{
     runtime::{
         labels::{EventLabel, Label},
         schedules::{self, ScheduleRecord, ScheduleStep},
-        timers::{TimerFailure, TimerPace, TimersFire},
+        timers::{TimerFailure, TimerPace, TimerScope, TimersDue, TimersFire},
     },
 };
-use tollgate_schema::value::{Value, timestamp::parse_iso8601};
+use tollgate_schema::{
+    ring::Ring,
+    value::{Value, timestamp::parse_iso8601},
+};
 use tollgate_storage::{dynamic, typed::Access as _};
 
 const NIGHTLY: &str = "every = \"1d\"\nat = \"03:00\"\nzone = \"Europe/Vienna\"";
@@ -138,6 +141,33 @@ fn event_labeled_as_fraud_earns_no_delayed_reward() {
 }
 
 #[test]
+fn timers_lock_only_the_partitions_of_their_rules() {
+    let mut pack = super::copies::pack("", false);
+    pack.files[0].1 += "[[rule]]\nname = 'r'\nafter = '1m'\nwhen = 's.pays.within(\"1d\").size() > 0'";
+    let Harness(mut database) = Harness::new(&pack);
+    let ring = Ring::new(4);
+    let key = |partition| (0..).find(|key| ring.partition_of_int(*key) == partition).unwrap();
+
+    for (id, (card, shop)) in [(2, 3), (0, 0)].into_iter().enumerate() {
+        let at = Value::Timestamp(database.now_us);
+        database.call("pay", (key(card), id as i64, "a", key(shop), at)).unwrap();
+        database.now_us += MINUTE_US / 2;
+    }
+
+    for (fired, expected) in [(1, vec![2, 3]), (2, vec![0])] {
+        let until_us = database.now_us + 1_000;
+        let found = [0, 1, 2, 3].map(|id| database.call_system_in(id, &TimersDue { until_us }).unwrap());
+        assert_eq!(found[0].next_us.is_some(), fired == 1);
+
+        // The second timer becomes due meanwhile, but is left to the next call.
+        database.now_us += MINUTE_US;
+        database.call_system(&TimerPace::default().next_call(TimerScope::new(until_us, &found))).unwrap();
+        assert_eq!(Vec::from_iter(database.last_held().iter()), expected);
+        assert_eq!(database.table("TOLLGATE_FINDINGS").rows.len(), fired);
+    }
+}
+
+#[test]
 fn failed_timer_lets_others_fire_and_is_retried_or_reported() {
     let later = [
         ("when = 'cents >= 1000'", "after = '1s'\nwhen = 'cents >= 1000'"),
@@ -159,7 +189,7 @@ fn failed_timer_lets_others_fire_and_is_retried_or_reported() {
         database.now_us += MINUTE_US + 1_000_000;
 
         for wait_s in [5, 50, 510, 3_600, 3_600].into_iter().take(failures) {
-            assert_eq!(database.call_system(&pace.next_call()).unwrap().failures.len(), 1);
+            assert_eq!(database.call_system(&pace.next_call(None)).unwrap().failures.len(), 1);
 
             // Fire all other timers that are due before the retry.
             database.now_us += wait_s * 800_000;

@@ -1,6 +1,6 @@
 //! Determines the derived tables that policies need, and the keys whose partitions their decisions lock.
 
-use crate::model::{ColumnSource, HistoryRead, Policy, ResultColumns, Routing, SideEffect};
+use crate::model::{ColumnSource, FollowUp, HistoryRead, Policy, ResultColumns, Routing, SideEffect};
 use std::collections::BTreeSet;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -99,9 +99,12 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
         debug_assert!(routing.keys.contains(&policy.event.home), "a decision locks its event's partition");
         policy.trigger.routing = routing;
 
-        // Timers lock all partitions, so delayed rules need no other routing.
-        for follow_up in &mut policy.follow_ups {
-            follow_up.rules.trigger.routing.indexed = indexed_reads(&follow_up.rules);
+        // Delayed rules do not store the event, so they write only their side effects.
+        for FollowUp { rules, .. } in &mut policy.follow_ups {
+            let mut routing = Routing { indexed: indexed_reads(rules), ..Routing::default() };
+            add_side_effects(rules, &mut routing);
+            add_reads(catalog, rules, &mut routing);
+            rules.trigger.routing = routing;
         }
     }
 }
@@ -116,6 +119,10 @@ fn add_writes(catalog: &Catalog, policy: &Policy, routing: &mut Routing) {
         }
     }
 
+    add_side_effects(policy, routing);
+}
+
+fn add_side_effects(policy: &Policy, routing: &mut Routing) {
     // A list entry needs all partitions. Few decisions add one, so those are restarted.
     let effects = policy.logic.side_effects().filter(|effect| !matches!(effect, SideEffect::List { .. }));
     routing.keys.extend(effects.map(|effect| effect.key(&policy.sources.entities)));

@@ -31,9 +31,7 @@ impl Policy {
 
         // The footprint depends only on keys, so any time will do.
         self.with_event(ring, parameters, 0, |event, home| {
-            for key in routing.keys.iter() {
-                footprint.add(ring, &event.values[*key]);
-            }
+            self.add_keys(ring, &event.values, &mut footprint);
 
             // The ID is looked up in its own partition if there is an ID table, and otherwise at home.
             match (event.id, routing.decision_ids) {
@@ -49,6 +47,13 @@ impl Policy {
         }
 
         Some(footprint)
+    }
+
+    /// Adds the keys of an event whose rows the policy reads or writes.
+    pub fn add_keys(&self, ring: &Ring, event: &[Value], footprint: &mut Footprint) {
+        for key in &self.trigger.routing.keys {
+            footprint.add(ring, &event[*key]);
+        }
     }
 
     /// Visits the lookups of a decision at `now_us` that may have to read from disk. `visit` returns whether

@@ -3,23 +3,28 @@
 //! The decision inserts a *timer*. A later transaction deletes the timer and writes the findings, so a crash
 //! can neither lose nor duplicate a finding. A timer that fails is postponed, so that the others can fire. If
 //! it keeps failing, it is replaced by a finding that reports the failure.
+//!
+//! The leader first asks each partition separately which partitions its due timers need ([`TimersDue`]). One
+//! transaction on those partitions then fires the timers in the order of their due times ([`TimersFire`]).
 
 use super::{
     decide, labels, notifications,
+    stored_decision::StoredDecision,
     system_tables::{Partitions, id_of},
 };
-use crate::model::{DecisionId, FollowUp, Policies, SystemTables, hex};
+use crate::model::{DecisionId, Policies, Policy, SystemTables, hex};
 use std::{collections::BTreeMap, ops::Bound};
 use tollgate_procedures::{
+    Footprint, PartitionSet, Procedure,
     abort::Abort,
     builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
     system_call::{message, system_call},
     transaction::{MultiTx, Outcome},
 };
 use tollgate_schema::value::Value;
-use tollgate_storage::tier::DiskError;
+use tollgate_storage::{Store, tier::DiskError, typed::Access};
 
-/// The maximum number of timers per transaction, which blocks all partitions while it runs.
+/// The maximum number of timers per transaction, which blocks their partitions while it runs.
 const TIMERS_MAX: usize = 128;
 
 /// The bounds of the wait before a retry. A timer that fails when it has been postponed by the maximum in
@@ -43,13 +48,55 @@ message! {
 }
 
 system_call! {
+    /// Examines the timers of one partition that are due by `until_us`.
+    TimersDue("@TimersDue") -> DueTimers {
+        until_us: i64,
+    }
+}
+
+message! {
+    /// The result of examining the timers of a partition.
+    struct DueTimers {
+        /// The partitions that the due timers are expected to need. Empty if no timer is due.
+        partitions: Vec<u16>,
+        /// The due time of the first timer that is not due yet, if it is known.
+        next_us: Option<i64>,
+    }
+}
+
+message! {
+    /// The timers that are due by `until_us`, and the partitions that store them or that they need.
+    struct TimerScope {
+        until_us: i64,
+        partitions: Vec<u16>,
+    }
+}
+
+impl TimerScope {
+    /// Combines the results of [`TimersDue`] from all partitions. Returns `None` if no timer is due.
+    pub fn new(until_us: i64, found: &[DueTimers]) -> Option<TimerScope> {
+        let partitions: PartitionSet = found.iter().flat_map(|due| &due.partitions).copied().collect();
+        (!partitions.is_empty()).then(|| TimerScope { until_us, partitions: partitions.iter().collect() })
+    }
+}
+
+system_call! {
     /// Fires the oldest timers that are due.
     #[derive(Default)]
     TimersFire("@TimersFire") -> TimerReport {
+        /// `None` locks all partitions, and considers all their timers.
+        scope: Option<TimerScope>,
         /// Whether only the oldest timer is processed.
         is_single: bool,
         /// The result to record for that timer instead of running its rules.
         failure: Option<TimerFailure>,
+    }
+}
+
+impl TimersFire {
+    pub(crate) fn footprint(&self) -> Option<Footprint> {
+        let partitions = self.scope.as_ref()?.partitions.iter().copied().collect();
+        Some(Footprint { partitions, ..Footprint::default() })
     }
 }
 
@@ -62,8 +109,8 @@ pub struct TimerPace {
 }
 
 impl TimerPace {
-    pub fn next_call(&self) -> TimersFire {
-        TimersFire { is_single: self.singles_left > 0, failure: self.failure.clone() }
+    pub fn next_call(&self, scope: Option<TimerScope>) -> TimersFire {
+        TimersFire { scope, is_single: self.singles_left > 0, failure: self.failure.clone() }
     }
 
     /// Records that the last call completed.
@@ -80,7 +127,7 @@ impl TimerPace {
 message! {
     /// The result of firing timers.
     struct TimerReport {
-        /// The due time of the next timer, which may be in the past.
+        /// The due time of the next timer in the locked partitions, which may be in the past.
         next_us: Option<i64>,
         /// The errors of failed timers.
         failures: Vec<String>,
@@ -109,36 +156,82 @@ enum Firing {
     },
 }
 
+fn system_tables(policies: &Policies, store: &Store) -> SystemTables {
+    let known = policies.iter().next().map(|policy| policy.sources.system_tables.clone());
+    known.unwrap_or_else(|| SystemTables::new(store.catalog()))
+}
+
+/// Returns the oldest due timers of a partition, and one more than can fire, to report when that one is due.
+fn oldest_timers(tables: &SystemTables, store: &Store, partition: u16, until_us: i64) -> Vec<Timer> {
+    let oldest =
+        store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
+    let mut timers = Vec::new();
+    for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
+        timers.push(Timer {
+            due_us: timer.due(),
+            partition: partition.into(),
+            id: id_of(timer.id()),
+            delay_us: timer.delay_us(),
+        });
+        if timer.due() > until_us {
+            break;
+        }
+    }
+
+    timers
+}
+
+/// Returns the procedure of [`TimersDue`].
+pub(crate) fn due_procedure(policies: &Policies) -> Procedure {
+    let policies = policies.clone();
+    Procedure::system(move |tx, call: TimersDue| Ok(examine(&policies, tx.store(), call.until_us)))
+        .read_only()
+}
+
+fn examine(policies: &Policies, store: &Store, until_us: i64) -> DueTimers {
+    let (ring, partition) = store.placement().expect("the store belongs to a partition");
+    let tables = system_tables(policies, store);
+    let mut timers = oldest_timers(&tables, store, partition, until_us);
+    let next_us = timers.pop_if(|timer| timer.due_us > until_us).map(|timer| timer.due_us);
+
+    // A backlog is fired in several transactions with the same scope, which must also cover unseen timers.
+    let all = PartitionSet::all(ring.partitions());
+    let mut needed = if timers.len() > TIMERS_MAX { all } else { PartitionSet::EMPTY };
+    for Timer { id, delay_us, .. } in timers {
+        needed.insert(partition);
+        if needed == all {
+            break;
+        }
+
+        // A timer whose decision or rules are missing is skipped or postponed in its own partition.
+        if let Ok(Ok(Some(decision))) = DiskError::catch(|| tables.decision(store, &id))
+            && let Some((_, rules)) = rules_of(policies, &decision, delay_us)
+        {
+            let mut footprint = Footprint::default();
+            rules.add_keys(ring, &variables(rules, &decision), &mut footprint);
+            needed = if rules.trigger.routing.needs_all { all } else { needed.union(footprint.partitions) };
+        }
+    }
+
+    DueTimers { partitions: needed.iter().collect(), next_us }
+}
+
 pub(crate) fn fire(
     policies: &Policies,
     tx: &mut MultiTx<'_>,
     call: TimersFire,
 ) -> Result<TimerReport, Abort> {
-    let known = policies.iter().next().map(|policy| policy.sources.system_tables.clone());
-    let tables = known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog()));
-    let now_us = tx.now_us();
+    let tables = system_tables(policies, tx.held_stores()[0]);
+    // A later timer must wait, because an earlier one may be stored outside the scope.
+    let until_us = call.scope.as_ref().map_or(i64::MAX, |scope| scope.until_us).min(tx.now_us());
 
-    // Read one timer more than can fire, to report when the next one is due.
-    let mut timers = Vec::new();
-    for (partition, store) in tx.stores().iter().enumerate() {
-        let oldest =
-            store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
-        for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
-            timers.push(Timer {
-                due_us: timer.due(),
-                partition,
-                id: id_of(timer.id()),
-                delay_us: timer.delay_us(),
-            });
-            if timer.due() > now_us {
-                break;
-            }
-        }
-    }
+    let stores = tx.held().iter().zip(tx.held_stores());
+    let mut timers: Vec<_> =
+        stores.flat_map(|(partition, store)| oldest_timers(&tables, store, partition, until_us)).collect();
 
     timers.sort_unstable();
     let limit = if call.is_single { 1 } else { TIMERS_MAX };
-    let due = timers.partition_point(|timer| timer.due_us <= now_us).min(limit);
+    let due = timers.partition_point(|timer| timer.due_us <= until_us).min(limit);
     let next_us = timers.get(due).map(|timer| timer.due_us);
     let mut report = TimerReport { next_us, failures: Vec::new(), skipped: Vec::new() };
 
@@ -166,10 +259,32 @@ pub(crate) fn fire(
     // Without a cutoff, the next call would scan past the deleted timers that are still in data files.
     let cutoffs = BTreeMap::from_iter(timers[..due].iter().map(|timer| (timer.partition, timer.due_us)));
     for (partition, cutoff_us) in cutoffs {
-        tx.stores()[partition].expire(tables.table_id(TollgateTimers::ID), cutoff_us, TIMERS_MAX);
+        tx.partition(partition).store_mut().expire(
+            tables.table_id(TollgateTimers::ID),
+            cutoff_us,
+            TIMERS_MAX,
+        );
     }
 
     Ok(report)
+}
+
+/// Returns the active policy of a decision and its rules for the delay, unless they have been removed.
+fn rules_of<'p>(
+    policies: &'p Policies,
+    decision: &StoredDecision<'_>,
+    delay_us: i64,
+) -> Option<(&'p Policy, &'p Policy)> {
+    let policy = policies.get(&decision.pack, &decision.policy)?;
+    let follow_up = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)?;
+    Some((policy, &follow_up.rules))
+}
+
+/// Returns the event's values, followed by the original action, which becomes the variable `decided`.
+fn variables(rules: &Policy, decision: &StoredDecision<'_>) -> Vec<Value> {
+    let mut values = decision.event_for(&rules.event);
+    values.push(Value::from(&*decision.evaluation.action));
+    values
 }
 
 /// Runs the rules of a timer, or records the `failure` of an earlier attempt.
@@ -181,7 +296,7 @@ fn fire_one(
     failure: Option<&TimerFailure>,
 ) -> Result<Firing, Abort> {
     let now_us = tx.now_us();
-    let found = DiskError::catch(|| tables.decision(tx.stores()[partition], &id));
+    let found = DiskError::catch(|| tables.decision(tx.partition(partition).store(), &id));
     let decision = match found.unwrap_or_else(|error| Err(Abort::Unavailable(error.to_string()))) {
         Ok(Some(decision)) => decision,
         Ok(None) => return Ok(Firing::Skipped),
@@ -193,25 +308,24 @@ fn fire_one(
         }
     };
 
-    let Some(policy) = policies.get(&decision.pack, &decision.policy) else { return Ok(Firing::Skipped) };
-    let Some(FollowUp { rules, .. }) = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)
-    else {
-        return Ok(Firing::Skipped);
-    };
+    let Some((policy, rules)) = rules_of(policies, &decision, delay_us) else { return Ok(Firing::Skipped) };
 
     let result = match failure.cloned() {
         Some(TimerFailure { reason, is_unavailable: true }) => Err(Abort::Unavailable(reason)),
         Some(TimerFailure { reason, .. }) => Err(Abort::User(reason)),
         None => {
-            // The original action becomes the variable `decided`. The rules run as of the event time plus the
-            // delay, however late the timer fires.
-            let mut values = decision.event_for(&rules.event);
-            values.push(Value::from(&*decision.evaluation.action));
+            // The rules run as of the event time plus the delay, however late the timer fires.
+            let values = variables(rules, &decision);
             let at_us = decision.at_us.saturating_add(delay_us);
 
             // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
             let is_fraud = rules.logic.gives_rewards()
-                && labels::is_labeled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
+                && labels::is_labeled_as_fraud(
+                    &policy.event,
+                    &policy.sources,
+                    tx.partition(partition).store(),
+                    &id,
+                )?;
             let outcome = if is_fraud { Outcome::Reject } else { decision.evaluation.outcome };
 
             Partitions::all(tx, &rules.sources).with_savepoint(|partitions| {

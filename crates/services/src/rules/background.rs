@@ -15,7 +15,7 @@ use tollgate_rules::{
     runtime::{
         guards::GuardMonitor,
         schedules::ScheduleRecord,
-        timers::{TimerFailure, TimerPace},
+        timers::{TimerFailure, TimerPace, TimerScope, TimersDue},
     },
 };
 use tollgate_sys::clock;
@@ -84,29 +84,12 @@ async fn fire_timers(service: &RulesService) {
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
 
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
-            match system::call(&service.router, None, pace.next_call()).await {
-                Ok(report) => {
-                    pace.record_success();
-                    for failure in &report.failures {
-                        tracing::error!("a delayed rule failed: {failure}");
-                    }
-                    if !report.skipped.is_empty() {
-                        tracing::warn!(
-                            decisions = report.skipped.join(","),
-                            "skipped delayed rules that were removed or whose events have expired"
-                        );
-                    }
-
-                    next_us = report.next_us;
+            match fire_due_timers(service, &mut pace).await {
+                Ok(due_us) => {
+                    next_us = due_us;
                     seen = counts;
                 }
                 Err(error) => {
-                    if let CallError::Failed(failure) = &error
-                        && !matches!(failure.kind, FailureKind::NoSpace | FailureKind::OutcomeUnknown)
-                    {
-                        let is_unavailable = failure.kind == FailureKind::Unavailable;
-                        pace.record_failure(TimerFailure { reason: error.to_string(), is_unavailable });
-                    }
                     if !error.is_temporary() {
                         tracing::error!(%error, "cannot fire timers");
                     }
@@ -117,6 +100,46 @@ async fn fire_timers(service: &RulesService) {
 
         if !is_due(next_us) {
             sleep(TIMER_TICK).await;
+        }
+    }
+}
+
+/// Fires the timers that are due now, and returns the due time of the next one.
+async fn fire_due_timers(service: &RulesService, pace: &mut TimerPace) -> Result<Option<i64>, CallError> {
+    let until_us = clock::wall_us();
+    let found = system::call_each(&service.router, |_| TimersDue { until_us }).await?;
+    let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let next_us = found.iter().filter_map(|due| due.next_us).min();
+    let Some(scope) = TimerScope::new(until_us, &found) else {
+        // A recorded failure must not be attributed to a later timer.
+        pace.record_success();
+        return Ok(next_us);
+    };
+
+    loop {
+        let outcome = system::call(&service.router, None, pace.next_call(Some(scope.clone()))).await;
+        if let Err(error @ CallError::Failed(failure)) = &outcome
+            && !matches!(failure.kind, FailureKind::NoSpace | FailureKind::OutcomeUnknown)
+        {
+            let is_unavailable = failure.kind == FailureKind::Unavailable;
+            pace.record_failure(TimerFailure { reason: error.to_string(), is_unavailable });
+        }
+
+        let report = outcome?;
+        pace.record_success();
+        for failure in &report.failures {
+            tracing::error!("a delayed rule failed: {failure}");
+        }
+        if !report.skipped.is_empty() {
+            tracing::warn!(
+                decisions = report.skipped.join(","),
+                "skipped delayed rules that were removed or whose events have expired"
+            );
+        }
+
+        // The clock may have been set back since the timers were examined.
+        if report.next_us.is_none_or(|due_us| due_us > until_us.min(clock::wall_us())) {
+            return Ok(next_us.into_iter().chain(report.next_us).min());
         }
     }
 }
