@@ -10,9 +10,10 @@ use std::{borrow::Cow, fmt::Write as _};
 use tollgate_casework::search::indexer;
 use tollgate_cel::{NoData, budget};
 use tollgate_procedures::{
+    Footprint, PartitionSet,
     abort::Abort,
     procedure::Procedure,
-    system_call::{message, system_call},
+    system_call::{Message, message, system_call},
     transaction::{MultiTx, Outcome},
 };
 use tollgate_rules::{
@@ -22,6 +23,7 @@ use tollgate_rules::{
         text_of,
     },
     runtime::{
+        decision_ids,
         label_times::Horizon,
         labels, retention,
         stored_decision::{DecisionExtras, IdentifiedDecision, ImportOrigin, LabelRecord, StoredDecision},
@@ -31,6 +33,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::Catalog,
     record::column_value,
+    ring::Ring,
     row::{RowBuf, RowRef},
     types::Type,
     value::Value,
@@ -77,6 +80,10 @@ impl ImportedEvent {
         let label = event.label.map(String::from);
         decision.write(&mut bytes);
         Ok(ImportedEvent { decision: bytes.into(), id, occurrence, label, known_us: event.label_known_us })
+    }
+
+    fn decision_id(&self, table: &EventTable) -> DecisionId {
+        self.occurrence.map_or(self.id, |nth| table.decision_id(&format!("{} {nth}", hex(&self.id))))
     }
 }
 
@@ -219,8 +226,36 @@ pub fn event_warnings(policy: &Policy, event: &PastEvent<'_>) -> impl Iterator<I
 
 /// Returns the system procedure that imports events.
 pub(crate) fn procedure(policies: &Policies) -> Procedure {
+    let routed = policies.clone();
     let policies = policies.clone();
     Procedure::system_multi(move |tx, call| import(&policies, tx, call))
+        .with_footprint(move |ring, parameters| footprint(&routed, ring, parameters))
+}
+
+/// Returns the partitions of a call, or `None` if it needs all. Imports are submitted by a worker thread, so
+/// the call may be large. They have no order, so the result has no keys.
+fn footprint(policies: &Policies, ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
+    let call = ImportEvents::read(&mut parameters.into())?;
+    let policy = policies.find(&call.policy).ok()?;
+    let mut partitions = PartitionSet::EMPTY;
+    for event in &call.events {
+        // Every partition stores the horizon of the label times.
+        if event.label.is_some() || partitions.len() == usize::from(ring.partitions()) {
+            return None;
+        }
+
+        let mut footprint = match event.occurrence {
+            None => decision_ids::footprint(policy, ring, [event.id])?,
+            Some(_) => {
+                decision_ids::footprint(policy, ring, [event.decision_id(&policy.event)]).unwrap_or_default()
+            }
+        };
+        let decision = StoredDecision::read(&event.decision).ok()?;
+        policy.add_keys(ring, &decision.event_for(&policy.event), &mut footprint);
+        partitions = partitions.union(footprint.partitions);
+    }
+
+    (!partitions.is_empty()).then(|| Footprint { partitions, ..Footprint::default() })
 }
 
 fn import(
@@ -265,11 +300,16 @@ fn import_event(
     decision.adapt_to(table);
     table.check_past_time(decision.at_us, now_us).map_err(|error| Abort::user(error.to_string()))?;
 
-    let id = event.occurrence.map_or(event.id, |nth| table.decision_id(&format!("{} {nth}", hex(&event.id))));
+    let id = event.decision_id(table);
     let home = partitions.index_of(&decision.event[table.home]);
     let label = label_of(policy, event, now_us)?;
 
-    if let Some(known) = previous(policy, partitions, home, &id, &decision)? {
+    // An ID that is derived from the event's values can only have been used with the same key.
+    let candidates = match event.occurrence {
+        None => decision_ids::locate(policy, partitions, &id),
+        Some(_) => PartitionSet::EMPTY,
+    };
+    if let Some(known) = previous(policy, partitions, (home, candidates), &id, &decision)? {
         let is_labeled = match label {
             Some((column, record)) => labels::log_label(policy, partitions, (home, &known), column, record)?,
             None => None,
@@ -340,16 +380,18 @@ fn label_of<'a>(
     Ok(Some((column, LabelRecord { known_us: event.known_us, is_imported: true, ..record })))
 }
 
-/// Returns the stored decision of an event. Fails if its ID belongs to a different event in any partition.
+/// Returns the stored decision of an event. Fails if its ID belongs to a different event at `home` or in one
+/// of the `candidates`.
 fn previous(
     policy: &Policy,
     partitions: &Partitions<'_, '_>,
-    home: usize,
+    (home, candidates): (usize, PartitionSet),
     id: &DecisionId,
     new: &StoredDecision<'_>,
 ) -> Result<Option<IdentifiedDecision<'static>>, Abort> {
     let table = &policy.event;
-    for partition in (home..partitions.count()).chain(0..home) {
+    let others = partitions.require(candidates).iter().map(usize::from).filter(|other| *other != home);
+    for partition in std::iter::once(home).chain(others) {
         let Some(known) = decision_in(table, &policy.sources, partitions.store(partition), id)? else {
             continue;
         };

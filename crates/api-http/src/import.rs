@@ -20,7 +20,7 @@ use tollgate_node::{calls::system, security::Caller};
 use tollgate_rules::{Policy, PolicyName, formats::tokens::TokenKey, model::ImportDefaults};
 use utoipa::ToSchema;
 
-/// Maximum number of events per transaction. The transaction blocks all partitions, so it must be short.
+/// Maximum number of events per transaction. The transaction can block all partitions, so it must be short.
 const BATCH_EVENTS: usize = 200;
 
 /// The size at which a transaction takes no more events. Computed values can be much larger than the request.

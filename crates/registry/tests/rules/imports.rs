@@ -126,6 +126,31 @@ impl Shop {
 }
 
 #[test]
+fn import_locks_only_the_partitions_of_its_events() {
+    let mut shop = Shop::new(&counting("s", "live", ""));
+    let at_us = shop.time(1);
+    let ring = tollgate_schema::ring::Ring::new(4);
+    let mut import = |customer: i64, id: i64| {
+        let mut values = [customer, id, 0, 0, customer].map(Value::BigInt).to_vec();
+        values.insert(1, Value::Timestamp(at_us));
+        let event = PastEvent { values, at_us, label: None, label_known_us: None, action: None };
+        let event =
+            ImportedEvent::new(shop.database.registry().policies().get("p", "p").unwrap(), event).unwrap();
+        let expected = [ring.partition_of_int(customer), ring.partition_of_bytes(&event.id)];
+
+        let call = ImportEvents { policy: shop.policy.clone(), events: vec![event] };
+        let status = shop.database.call_system(&call).unwrap().unwrap()[0].status;
+        (status, shop.database.last_held() == expected.into_iter().collect())
+    };
+
+    for id in 0..8 {
+        assert_eq!(import(id, id), (Imported, true));
+        assert_eq!(import(id, id), (Duplicate, true));
+        assert_eq!(import(id + 1, id).0, Rejected, "the ID belongs to another customer");
+    }
+}
+
+#[test]
 fn import_computes_the_columns_that_read_only_the_event() {
     let settings = "columns = { twice = 'doubled', seen = 'u.e.size()' }\n[features]\ndoubled = 'id * 2'";
     let mut pack = counting("u", "live", settings);
