@@ -95,7 +95,7 @@ pub(crate) struct Pipeline {
     /// Ticks spent waiting for pending rounds since the leader epoch ended.
     idle_ticks: u32,
     watermarks: Option<Arc<HighWatermarks>>,
-    pub batcher: ReplyBatcher,
+    pub batcher: Arc<ReplyBatcher>,
 }
 
 impl Pipeline {

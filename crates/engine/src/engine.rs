@@ -18,6 +18,7 @@ use crate::{
     partition::{FatalError, Partition, PartitionState, events::PartitionEvent},
     queue::{EntryId, Queue},
     read_ahead::ParkedCall,
+    replies::ReplyBatcher,
     round,
 };
 use connections::Connection;
@@ -229,9 +230,19 @@ impl Engine {
         }
     }
 
-    /// Cuts the open round if `should_cut` is set, the round is full or a read snapshot waits for it. Then
-    /// sends all released replies.
+    /// Calls [`Engine::cut`], and then sends all released replies.
     pub fn flush(&mut self, log: &mut dyn ReplicatedLog, should_cut: bool) {
+        self.cut(log, should_cut);
+        self.pipeline.batcher.send();
+    }
+
+    /// Returns the queue of released replies, which any thread can send.
+    pub fn replies(&self) -> Arc<ReplyBatcher> {
+        self.pipeline.batcher.clone()
+    }
+
+    /// Cuts the open round if `should_cut` is set, the round is full or a read snapshot waits for it.
+    pub fn cut(&mut self, log: &mut dyn ReplicatedLog, should_cut: bool) {
         let pipeline = &mut self.pipeline;
         let is_full = pipeline.open_bytes >= limits::ROUND_CUT_BYTES;
         if (should_cut || is_full || !pipeline.open_captures.is_empty())
@@ -241,8 +252,6 @@ impl Engine {
             // The log can lose leadership before its `EpochEnd` event arrives here.
             self.step_down();
         }
-
-        self.pipeline.batcher.send();
     }
 
     /// Returns whether any effects or replies are waiting for a cut.

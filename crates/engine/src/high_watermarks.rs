@@ -164,6 +164,16 @@ impl WatermarkAdvance {
     pub(crate) fn is_empty(&self) -> bool {
         self.streams.is_empty() && self.logs.is_empty()
     }
+
+    /// Adds later updates.
+    pub(crate) fn extend(&mut self, later: WatermarkAdvance) {
+        if self.is_empty() {
+            *self = later;
+        } else {
+            self.streams.extend(later.streams);
+            self.logs.extend(later.logs);
+        }
+    }
 }
 
 impl PartitionHighWatermarks {

@@ -234,6 +234,10 @@ impl Job {
             self.run_calls(&assignments, now_us);
         }
 
+        for id in self.held.iter() {
+            self.partition(id).prepare_drain();
+        }
+
         if let Some((stopwatch, started_ns)) = started {
             self.counters.new.all_partitions_ns += stopwatch().saturating_sub(started_ns);
         }

@@ -98,6 +98,8 @@ pub struct Partition {
     watermarks: Option<PartitionHighWatermarks>,
     /// Topic end offsets to publish with the next block, even if it does not write to those topics.
     unpublished_logs: Vec<logs::LogEnd>,
+    /// The high watermarks of the transactions whose effects have not been drained.
+    advance: WatermarkAdvance,
     /// Maximum number of idempotency sessions.
     pub sessions_max: u64,
     /// The value of `limits.transaction_disk_rows`.
@@ -182,6 +184,7 @@ impl Partition {
             expiry,
             watermarks: None,
             unpublished_logs: Vec::new(),
+            advance: WatermarkAdvance::default(),
             sessions_max: limits::SESSIONS_MAX,
             disk_rows_max: 0,
             digest_publisher: None,

@@ -7,6 +7,7 @@ use crate::{
     call::{Arrival, Batch, Call, ReplySink},
     failure::{FailedCall, Failure, FailureKind},
 };
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::{ops::Range, sync::Arc};
 use tollgate_schema::codec::frame::{self, Frame};
@@ -130,16 +131,25 @@ impl Replies {
     }
 }
 
-/// Released replies, grouped by connection. Each flush sends one message per connection, regardless of how
-/// many partitions and batches contributed to it.
+/// The released replies. The engine only queues them, so that they can be grouped and sent, and their callers
+/// woken, without access to the engine.
 #[derive(Default)]
 pub struct ReplyBatcher {
+    released: Mutex<Vec<Replies>>,
+    /// Empty buffers for reuse, which are likely to be in the CPU cache.
+    spare_replies: Mutex<Vec<Replies>>,
+    /// Locked for a whole [`ReplyBatcher::send`], so that later replies cannot overtake earlier ones.
+    groups: Mutex<Groups>,
+}
+
+/// Replies grouped by connection. Each connection gets one message, regardless of how many partitions and
+/// batches contributed to it.
+#[derive(Default)]
+struct Groups {
     groups: Vec<ConnectionReplies>,
     /// Indexes into `groups`, keyed by sink address. The groups keep the sinks alive, so addresses are
     /// unique.
     group_indexes: FxHashMap<usize, usize>,
-    /// Empty buffers for reuse, which are likely to be in the CPU cache.
-    spare_replies: Vec<Replies>,
     spare_arrivals: Vec<Vec<Arrival>>,
 }
 
@@ -166,12 +176,38 @@ const SPARE_BYTES_MAX: usize = 1 << 20;
 
 impl ReplyBatcher {
     /// Returns an empty reply buffer, reusing a pooled one if possible.
-    pub(crate) fn spare(&mut self) -> Replies {
-        self.spare_replies.pop().unwrap_or_default()
+    pub(crate) fn spare(&self) -> Replies {
+        self.spare_replies.lock().pop().unwrap_or_default()
     }
 
     /// Releases replies for the next [`ReplyBatcher::send`].
-    pub(crate) fn add(&mut self, mut replies: Replies) {
+    pub(crate) fn add(&self, replies: Replies) {
+        self.released.lock().push(replies);
+    }
+
+    /// Sends all released replies to their sinks, unless another thread has already taken them.
+    pub fn send(&self) {
+        if self.released.lock().is_empty() {
+            return;
+        }
+
+        let mut groups = self.groups.lock();
+        let released = std::mem::take(&mut *self.released.lock());
+        for mut replies in released {
+            groups.add(&mut replies);
+            let mut spares = self.spare_replies.lock();
+            if spares.len() < SPARES_MAX && replies.bytes.capacity() <= SPARE_BYTES_MAX {
+                spares.push(replies);
+            }
+        }
+
+        groups.send();
+    }
+}
+
+impl Groups {
+    /// Takes the content of `replies`.
+    fn add(&mut self, replies: &mut Replies) {
         for (part, range) in replies.ranges() {
             let group = self.group(&part.sink);
             group.frames.extend_from_slice(&replies.bytes[range]);
@@ -184,11 +220,8 @@ impl ReplyBatcher {
             group.count(Arrival::one(received_us));
         }
 
-        if self.spare_replies.len() < SPARES_MAX && replies.bytes.capacity() <= SPARE_BYTES_MAX {
-            replies.bytes.clear();
-            replies.parts.clear();
-            self.spare_replies.push(replies);
-        }
+        replies.bytes.clear();
+        replies.parts.clear();
     }
 
     fn group(&mut self, sink: &Arc<dyn ReplySink>) -> &mut ConnectionReplies {
@@ -207,8 +240,7 @@ impl ReplyBatcher {
         &mut self.groups[index]
     }
 
-    /// Sends all released replies to their sinks.
-    pub fn send(&mut self) {
+    fn send(&mut self) {
         self.group_indexes.clear();
         for ConnectionReplies { sink, frames, failed, mut arrivals } in self.groups.drain(..) {
             sink.send(frames, failed, &arrivals);
@@ -232,7 +264,6 @@ pub(crate) fn for_each_handle(mut frames: &[u8], mut visit: impl FnMut(i64)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use parking_lot::Mutex;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use tollgate_schema::codec::response::{self, Response, Tables};
 
@@ -262,7 +293,7 @@ mod tests {
     #[test]
     fn each_sink_receives_its_replies_in_one_message() {
         let mut rng = SmallRng::seed_from_u64(4);
-        let mut reply_batcher = ReplyBatcher::default();
+        let reply_batcher = ReplyBatcher::default();
         let sinks: Vec<Arc<Sink>> = (0..5).map(|_| Arc::default()).collect();
         for round in 0..200 {
             let mut expected: Vec<Vec<(i64, bool, u64)>> = vec![Vec::new(); sinks.len()];

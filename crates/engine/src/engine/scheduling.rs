@@ -332,6 +332,8 @@ impl Engine {
             let mut partition = job.partitions[usize::from(id)].take().expect("the job holds the partition");
             if is_current {
                 self.pipeline.add_effects(&mut partition);
+            }
+            if is_current && !partition.captures.is_empty() {
                 self.pipeline.open_captures.extend(partition.captures.drain(..).map(|capture| (id, capture)));
             }
             if partition.store().is_tiered() {

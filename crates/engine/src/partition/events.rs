@@ -29,6 +29,14 @@ pub(crate) enum PartitionEvent {
 }
 
 impl Partition {
+    /// Does the part of [`Partition::drain_into`] that needs no access to the engine. Call it after a job.
+    pub(crate) fn prepare_drain(&mut self) {
+        if self.has_transactions() {
+            let advance = self.take_watermark_advance();
+            self.advance.extend(advance);
+        }
+    }
+
     /// Moves the effects of the recorded transactions to `block`. Returns the high watermarks to publish when
     /// it commits.
     pub(crate) fn drain_into(&mut self, block: &mut OpenBlock) -> WatermarkAdvance {
@@ -52,7 +60,7 @@ impl Partition {
         block.end = Some(self.drained);
         self.begin_block();
 
-        self.take_watermark_advance()
+        take(&mut self.advance)
     }
 
     /// Takes the events up to the log position `committed`. [`Partition::catch_up`] processes them.
@@ -127,6 +135,7 @@ impl Partition {
 
         self.drained = self.committed;
         self.transactions = 0;
+        self.advance = WatermarkAdvance::default();
         self.needs_digest = false;
         self.captures.clear();
     }

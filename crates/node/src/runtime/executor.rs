@@ -18,6 +18,7 @@ use super::{
 use anyhow::Result;
 use parking_lot::{MutexGuard, RwLock};
 use std::{
+    convert::Infallible,
     sync::{Arc, atomic::Ordering::Relaxed},
     thread::JoinHandle,
     time::Duration,
@@ -84,6 +85,7 @@ pub fn start(
     let first_reserve = 2 * active_max;
     // Parked calls count toward the engine's queue limit.
     let (read_ahead, parked) = crossbeam::channel::unbounded::<ParkedCall>();
+    executors.0.replies.get_or_init(|| engine.replies());
     *executors.0.scheduler.lock() =
         Some(Scheduler::new(engine, log, Arc::new(context), read_ahead, active_max));
 
@@ -174,6 +176,12 @@ impl Executors {
         if needs_executor {
             self.mailbox().wake(RunOn::Executor);
         }
+
+        let replies = self.0.replies.get().expect("the executors have started");
+        guarded("executor", || {
+            replies.send();
+            Ok::<_, Infallible>(())
+        });
 
         next
     }

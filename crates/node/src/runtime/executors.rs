@@ -9,7 +9,7 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -18,6 +18,7 @@ use tollgate_engine::{
     call::PartitionId,
     engine::{Engine, Freshness, Visit},
     partition::{Partition, PartitionState, PositionedSnapshot},
+    replies::ReplyBatcher,
 };
 use tollgate_procedures::PartitionSet;
 use tollgate_storage::{HistorySlice, SliceCursor, Store};
@@ -31,6 +32,8 @@ pub(super) struct Shared {
     mailbox: Mailbox,
     /// `None` before the executors start and after they stop.
     pub scheduler: Mutex<Option<Scheduler>>,
+    /// The engine's released replies. Set before the scheduler.
+    pub replies: OnceLock<Arc<ReplyBatcher>>,
     count: usize,
     partitions: PartitionId,
     pub is_tiered: AtomicBool,
@@ -64,6 +67,7 @@ impl Executors {
         Executors(Arc::new(Shared {
             mailbox: Mailbox::new(),
             scheduler: Mutex::default(),
+            replies: OnceLock::new(),
             count,
             partitions,
             is_tiered: AtomicBool::new(false),

@@ -114,7 +114,7 @@ impl Scheduler {
     }
 
     /// Takes back a `finished` job and processes the mailbox. Returns the calling thread's next job, and
-    /// whether it should wake an executor.
+    /// whether it should wake an executor. The thread must then send the released replies.
     pub(super) fn step(
         &mut self,
         mailbox: &Mailbox,
@@ -148,7 +148,7 @@ impl Scheduler {
         let quick = self.running.iter().flatten().filter(is_quick).count();
         let running = self.running.iter().flatten().count();
         let can_wait = quick > 0 || running > 0 && !self.engine.has_open_replies();
-        self.flush(can_wait, now_us);
+        self.cut(can_wait, now_us);
 
         let shared = &self.context.executors.0;
         shared.is_tiered.store(self.engine.is_tiered(), Relaxed);
@@ -247,7 +247,7 @@ impl Scheduler {
         self.spare_jobs.push(job);
 
         // Cut a full round now, because the effects of several large jobs might not fit in one WAL record.
-        self.engine.flush(&mut *self.log, false);
+        self.engine.cut(&mut *self.log, false);
         for call in self.engine.take_parked() {
             self.read_ahead.send(call).expect("the read-ahead threads outlive the scheduler");
         }
@@ -300,7 +300,7 @@ impl Scheduler {
     }
 
     /// Cuts the open round, unless the log is busy, or the round is young and `can_wait` for more jobs.
-    fn flush(&mut self, can_wait: bool, now_us: u64) {
+    fn cut(&mut self, can_wait: bool, now_us: u64) {
         let opened_us = self.opened_us.unwrap_or(now_us);
         let is_small =
             self.round_weight < JOB_CALLS_MAX.min(self.engine.waiting_weight() / ROUNDS_PER_BACKLOG);
@@ -309,7 +309,7 @@ impl Scheduler {
         // While the log is busy the round keeps growing, so batch sizes adapt to the commit latency.
         let has_capacity = self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX;
 
-        self.engine.flush(&mut *self.log, is_due && has_capacity);
+        self.engine.cut(&mut *self.log, is_due && has_capacity);
         if self.engine.has_open_round() {
             self.opened_us = Some(opened_us);
         } else {
