@@ -1,7 +1,7 @@
 //! API keys on every port: creation, revocation, expiry and replication.
 
 use super::*;
-use crate::support::cluster::Cluster;
+use crate::support::{cluster::Cluster, http::PersistentConnection};
 
 const USER: &str = "api-key/pay_1";
 
@@ -63,6 +63,28 @@ fn api_key_works_on_every_port_until_revoked() {
     assert!(ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("is revoked"));
     assert!(postgres.query("SELECT 1").starts_with("E 28000"));
     assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
+}
+
+#[test]
+fn account_changes_apply_to_the_next_request_of_a_connection() {
+    let server = Server::with(&secured());
+    let set_role = |grants| printed(&command(&server, &["role", "set", "clerk", grants], ""), true);
+    set_role("SQLREAD");
+    let key = create(&server, &["--roles", "clerk"]);
+
+    let mut connection = PersistentConnection::open(server.http).unwrap();
+    let mut query = |key: &str| {
+        let header = format!("Authorization: Bearer {key}\r\n");
+        connection.send_with("/api/v1/sql", &header, r#"{"sql": "SELECT COUNT(*) FROM cards"}"#).unwrap();
+        connection.receive().unwrap().status
+    };
+    assert_eq!([&key, &key, &format!("{key}0"), &key].map(|key| query(key)), [200, 200, 401, 200]);
+
+    set_role("MONITOR");
+    assert_eq!(query(&key), 403);
+
+    printed(&command(&server, &["api-key", "revoke", "pay_1"], ""), true);
+    assert_eq!(query(&key), 401);
 }
 
 #[test]

@@ -92,10 +92,15 @@ impl PersistentConnection {
 
     /// Posts JSON without waiting for the response.
     pub(crate) fn send(&mut self, path: &str, body: &str) -> io::Result<()> {
+        self.send_with(path, "", body)
+    }
+
+    /// Like `send`, with further header lines, each of which ends in CRLF.
+    pub(crate) fn send_with(&mut self, path: &str, headers: &str, body: &str) -> io::Result<()> {
         let server = self.server;
         let length = body.len();
         let head = format!("POST {path} HTTP/1.1\r\nHost: {server}\r\nContent-Type: application/json\r\n");
-        let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
+        let request = format!("{head}{headers}Content-Length: {length}\r\n\r\n{body}");
         self.stream.get_mut().write_all(request.as_bytes())
     }
 

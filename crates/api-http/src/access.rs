@@ -4,7 +4,7 @@
 //! identity.
 
 use crate::{
-    HttpContext,
+    HttpContext, budget,
     error::{ApiError, Result},
     routing::{MatchedRoute, Permission, Requirement, Subject},
 };
@@ -162,7 +162,8 @@ async fn authenticate_header(security: &Arc<Security>, credentials: &str, origin
     let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
     if is_bearer && token.trim().starts_with(KEY_PREFIX) {
-        return Ok(security.log_in_with_api_key(token.trim(), origin).await?);
+        let connection = budget::connection();
+        return Ok(security.log_in_with_api_key(token.trim(), origin, &connection.api_key).await?);
     }
     if is_bearer && let Some(provider) = &security.provider {
         return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");

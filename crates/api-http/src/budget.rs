@@ -3,7 +3,10 @@
 //! The budget is task-local, so every handler that reads a body or encodes JSON is charged for it without
 //! having to pass the budget along.
 
-use crate::error::{ApiError, Result};
+use crate::{
+    connection::ConnectionState,
+    error::{ApiError, Result},
+};
 use axum::{
     body::{Body, HttpBody},
     http::StatusCode,
@@ -18,9 +21,8 @@ use std::{
     sync::Arc,
     task::{Context, Poll, ready},
 };
-use tollgate_node::ports::{disconnect::Disconnect, port::ConnectionSlot};
 use tollgate_sys::{
-    memory_pool::{MemoryPool, OutOfMemory, Reservation, SMALL_REQUEST_BYTES_MAX},
+    memory_pool::{OutOfMemory, Reservation, SMALL_REQUEST_BYTES_MAX},
     offload,
 };
 
@@ -33,9 +35,7 @@ tokio::task_local! {
 
 /// The resources of one request.
 pub(crate) struct Budget {
-    pool: MemoryPool,
-    slot: Arc<ConnectionSlot>,
-    disconnect: Disconnect,
+    connection: Arc<ConnectionState>,
     request: Reservation,
     response: Reservation,
     is_read_only: bool,
@@ -45,15 +45,10 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Creates the budget of a request that is not authenticated yet.
-    pub(crate) fn new(
-        pool: &MemoryPool,
-        slot: Arc<ConnectionSlot>,
-        disconnect: Disconnect,
-        is_read_only: bool,
-    ) -> Budget {
-        let request = pool.unauthenticated_reservation();
-        let response = pool.unauthenticated_reservation();
-        Budget { pool: pool.clone(), slot, disconnect, request, response, is_read_only, is_offloaded: false }
+    pub(crate) fn new(connection: Arc<ConnectionState>, is_read_only: bool) -> Budget {
+        let request = connection.pool.unauthenticated_reservation();
+        let response = connection.pool.unauthenticated_reservation();
+        Budget { connection, request, response, is_read_only, is_offloaded: false }
     }
 
     /// Runs a handler under this budget. The response stays charged until the client has received it.
@@ -95,12 +90,21 @@ fn with<R>(action: impl FnOnce(&mut Budget) -> R) -> Option<R> {
     BUDGET.try_with(|budget| action(&mut budget.lock())).ok()
 }
 
+/// Returns the connection of the current request.
+///
+/// # Panics
+///
+/// Panics outside a [`Budget::scope`].
+pub(crate) fn connection() -> Arc<ConnectionState> {
+    BUDGET.with(|budget| budget.lock().connection.clone())
+}
+
 /// Moves the request from the allowance for unauthenticated clients to the main pool.
 pub(crate) fn set_authenticated() {
     with(|budget| {
-        budget.slot.record_login();
-        budget.pool.authenticate(&mut budget.request);
-        budget.pool.authenticate(&mut budget.response);
+        budget.connection.slot.record_login();
+        budget.connection.pool.authenticate(&mut budget.request);
+        budget.connection.pool.authenticate(&mut budget.response);
     });
 }
 
@@ -132,7 +136,7 @@ pub(crate) fn charge_response(bytes: usize) {
 
 /// Completes once the client has closed its connection.
 pub(crate) async fn client_disconnected() {
-    match with(|budget| budget.disconnect) {
+    match with(|budget| budget.connection.disconnect) {
         Some(disconnect) => disconnect.wait().await,
         None => std::future::pending().await,
     }

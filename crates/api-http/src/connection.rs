@@ -18,7 +18,8 @@ use axum::{
 };
 use bytes::Bytes;
 use hyper::{server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::{
     io,
     pin::{Pin, pin},
@@ -32,10 +33,13 @@ use tokio::{
     time::{Instant, Sleep},
 };
 use tollgate_config::limits;
-use tollgate_node::ports::{
-    client::{Client, ClientIdentity},
-    disconnect::Disconnect,
-    port::{ConnectionSlot, InFlight, Port, Reason, RejectMessages},
+use tollgate_node::{
+    ports::{
+        client::{Client, ClientIdentity},
+        disconnect::Disconnect,
+        port::{ConnectionSlot, InFlight, Port, Reason, RejectMessages},
+    },
+    security::KeyCache,
 };
 use tollgate_sys::{
     memory_pool::{MemoryPool, Reservation},
@@ -72,6 +76,14 @@ impl Service {
     }
 }
 
+/// The state that the requests of one connection share.
+pub(crate) struct ConnectionState {
+    pub(crate) pool: MemoryPool,
+    pub(crate) slot: Arc<ConnectionSlot>,
+    pub(crate) disconnect: Disconnect,
+    pub(crate) api_key: KeyCache,
+}
+
 /// Accepts connections until the task is canceled.
 pub(crate) async fn accept(listener: TcpListener, service: Arc<Service>, port: Arc<Port>) {
     let reject_messages = RejectMessages {
@@ -101,7 +113,12 @@ fn reject_message(status: &str, code: &str, message: &str) -> Bytes {
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let Client { stream, slot, identity, is_relayed, channel } = client;
     let slot = Arc::new(slot);
-    let disconnect = Disconnect::new(&stream);
+    let state = Arc::new(ConnectionState {
+        pool: service.memory_pool.clone(),
+        slot: slot.clone(),
+        disconnect: Disconnect::new(&stream),
+        api_key: KeyCache::default(),
+    });
     let guarded = GuardedStream::new(stream, slot.clone(), service.memory_pool.clone());
 
     let service = &*service;
@@ -115,7 +132,7 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         let is_operator_slot = slot.is_reserved();
         let route = service.handlers.routes.find(request.method(), request.uri().path());
         let is_allowed = !is_operator_slot || route.properties.is_for_operators;
-        let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
+        let budget = Budget::new(state.clone(), request.method().is_safe());
 
         async move {
             let relayed = if is_relayed { relay::client_identity(request.headers()) } else { None };
@@ -143,12 +160,42 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         .half_close(true)
         // Most responses are short, so copying them is cheaper than a vectored write.
         .writev(false)
-        .timer(TokioTimer::new())
+        .timer(IdleTimer(Arc::new(Mutex::new(sleep_ms(limits::HTTP_IDLE_MAX_MS)))))
         .header_read_timeout(Duration::from_millis(limits::HTTP_IDLE_MAX_MS))
         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(guarded), service)
         .await
         .map_err(io::Error::other)
+}
+
+/// The keep-alive timer of a connection. hyper starts a timeout for each request, and has one at a time.
+/// Postponing a single timer avoids inserting each of them into the runtime's timer wheel.
+#[derive(Clone)]
+struct IdleTimer(Arc<Mutex<Pin<Box<Sleep>>>>);
+
+impl hyper::rt::Timer for IdleTimer {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep_until(self.now() + duration)
+    }
+
+    fn sleep_until(&self, deadline: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.0.lock().as_mut().reset(deadline.into());
+        Box::pin(self.clone())
+    }
+
+    fn now(&self) -> std::time::Instant {
+        Instant::now().into_std()
+    }
+}
+
+impl hyper::rt::Sleep for IdleTimer {}
+
+impl Future for IdleTimer {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.0.lock().as_mut().poll(cx)
+    }
 }
 
 /// A socket that times out if the client sends request headers too slowly or stops reading responses.
@@ -290,5 +337,21 @@ impl AsyncWrite for GuardedStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::rt::Timer;
+
+    #[tokio::test]
+    async fn idle_timer_follows_the_latest_deadline() {
+        let timer = IdleTimer(Arc::new(Mutex::new(sleep_ms(0))));
+        for _ in 0..2 {
+            let mut distant = timer.sleep(Duration::from_secs(3_600));
+            assert!(std::future::poll_fn(|cx| Poll::Ready(distant.as_mut().poll(cx).is_pending())).await);
+            timer.sleep(Duration::ZERO).await;
+        }
     }
 }

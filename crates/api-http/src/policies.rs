@@ -76,13 +76,18 @@ impl PolicyResponse {
 impl IntoResponse for PolicyResponse {
     fn into_response(self) -> Response {
         let header = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
-        let mut headers = HeaderMap::from_iter(self.headers().map(header));
+        // Leave space for the security headers and those that hyper adds.
+        let mut headers = HeaderMap::with_capacity(8);
+        headers.extend(self.headers().map(header));
         if let Some(warning) = self.warning {
             let text = warning.to_string().escape_default().to_string();
             headers.insert("tollgate-warning", text.try_into().expect("the text is printable ASCII"));
         }
 
-        (self.status, headers, Body::from(self.body)).into_response()
+        let mut response = Response::new(Body::from(self.body));
+        *response.status_mut() = self.status;
+        *response.headers_mut() = headers;
+        response
     }
 }
 

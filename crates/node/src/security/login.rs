@@ -6,6 +6,7 @@ use super::{
     accounts::{Change, Identity, Session, UserId, check_name},
     api_key::{self, ApiKey},
     audit::{Kind, Origin},
+    backlog::Duplicates,
     lockout::{Attempt, AttemptOutcome},
     random_secret,
     sasl::{Exchange, Step, Users},
@@ -13,6 +14,7 @@ use super::{
 };
 use crate::ports::client::{ClientIdentity, SIMULATORS};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use parking_lot::Mutex;
 use std::{
     cell::Cell,
     sync::{Arc, atomic::Ordering},
@@ -28,6 +30,19 @@ const SESSION_LAG_MAX_US: i64 = 2_000_000;
 
 /// Subject of the audit event for a password login.
 pub(super) const PASSWORD_LOGIN: &str = "password";
+const API_KEY_LOGIN: &str = "API key";
+
+/// The API key that was last verified on a connection whose requests each carry their own credentials.
+#[derive(Default)]
+pub struct KeyCache(Mutex<Option<VerifiedKey>>);
+
+struct VerifiedKey {
+    secret: String,
+    expires_us: Option<i64>,
+    caller: Caller,
+    /// The audit counter of the repeated logins.
+    logins: Option<Arc<Duplicates>>,
+}
 
 /// Evidence that a client knows a user's password.
 #[derive(Clone, Copy)]
@@ -234,19 +249,31 @@ impl Security {
     }
 
     /// Authenticates an API key that was sent as a bearer token. A failure is delayed, which gives a new key
-    /// time to reach a follower.
+    /// time to reach a follower. `cache` saves hashing the same key again.
     pub async fn log_in_with_api_key(
         self: &Arc<Self>,
         secret: &str,
         origin: Origin,
+        cache: &KeyCache,
     ) -> Result<Caller, LoginError> {
+        if let Some(caller) = self.repeat_login(secret, origin, cache) {
+            return Ok(caller);
+        }
+
         let user = api_key::user_name(secret).unwrap_or_default();
         let hash = PasswordHash::new(secret);
         let login = async {
             loop {
                 let changed = self.changed.notified();
                 if let Some(key) = self.accounts().api_key(&user).filter(|key| key.verifier.accepts(&hash)) {
-                    return self.admit_api_key(&user, Some(key), origin);
+                    let caller = self.admit_api_key(&user, Some(key), origin)?;
+                    *cache.0.lock() = Some(VerifiedKey {
+                        secret: secret.to_string(),
+                        expires_us: key.expires_us,
+                        caller: caller.clone(),
+                        logins: None,
+                    });
+                    return Ok(caller);
                 }
                 changed.await;
             }
@@ -254,6 +281,24 @@ impl Security {
 
         let outcome = tokio::time::timeout(2 * REFRESH_EVERY, login).await;
         outcome.unwrap_or_else(|_| self.admit_api_key(&user, None, origin))
+    }
+
+    /// Returns the caller of the cached key, unless the key, the client or any account has changed.
+    fn repeat_login(&self, secret: &str, origin: Origin, cache: &KeyCache) -> Option<Caller> {
+        let mut cached = cache.0.lock();
+        let VerifiedKey { caller, logins, .. } = cached.as_mut().filter(|key| {
+            // A proxy or a follower sends the requests of several clients over one connection.
+            bool::from(key.secret.as_bytes().ct_eq(secret.as_bytes()))
+                && key.caller.origin.address == origin.address
+                && key.caller.generation == self.generation()
+                && key.expires_us.is_none_or(|expires_us| clock::wall_us() < expires_us)
+        })?;
+
+        if !logins.as_ref().is_some_and(|logins| logins.count()) {
+            let name = caller.name().unwrap_or_default();
+            *logins = Some(self.audit.record_or_count(Kind::Login, name, Some(origin), API_KEY_LOGIN));
+        }
+        Some(caller.clone())
     }
 
     /// Completes a login with an API key. `verified` is `None` if the secret was wrong. Keys cannot be
@@ -271,7 +316,7 @@ impl Security {
         let identity =
             verified.map(|key| Identity { name: user.to_string(), user_id: Some(key.id), group_roles: None });
         match identity.and_then(|identity| self.caller(identity, origin)) {
-            Some(caller) => Ok(self.audit_login(caller, "API key")),
+            Some(caller) => Ok(self.audit_login(caller, API_KEY_LOGIN)),
             None => {
                 let user = if self.accounts().api_key(user).is_some() { user } else { "" };
                 Err(self.reject_login(user, origin, "the API key is invalid or has been revoked"))

@@ -31,7 +31,7 @@ pub mod verifier;
 
 pub use audit::Origin;
 pub use caller::{Caller, ChangeRecord, PermissionDenied};
-pub use login::{LoginError, PasswordProof};
+pub use login::{KeyCache, LoginError, PasswordProof};
 
 use crate::{
     calls::{
