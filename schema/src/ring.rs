@@ -210,9 +210,12 @@ pub fn token_of_bytes(key: &[u8]) -> i32 {
 
 /// Reads up to eight bytes as a little-endian integer.
 fn word(bytes: &[u8]) -> u64 {
-    let mut padded = [0; 8];
-    padded[..bytes.len()].copy_from_slice(bytes);
-    u64::from_le_bytes(padded)
+    // Two overlapping loads avoid the call to `memcpy` that a copy of variable length needs.
+    let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
+    match bytes.first_chunk().zip(bytes.last_chunk()) {
+        Some((low, high)) => half(low) | half(high) << (8 * (bytes.len() - 4)),
+        None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
 }
 
 // The hash is the upper 32 bits of the first word of MurmurHash3_x64_128 with seed 0.

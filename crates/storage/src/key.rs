@@ -53,6 +53,8 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
         None => key.push(0),
         Some(value) if has_zero(value) => push_escaped(value, key),
         Some(value) => {
+            // An empty buffer would otherwise grow up to three times.
+            key.reserve(value.len() + 3);
             key.push(1);
             key.extend_from_slice(value);
             key.extend_from_slice(&[0, 0]);
