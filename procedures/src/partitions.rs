@@ -101,6 +101,17 @@ pub struct Footprint {
     pub partitions: PartitionSet,
     /// The distinct hashes of the keys.
     pub keys: SmallVec<[u64; 4]>,
+    /// Set only by policies.
+    pub event: Option<RoutedEvent>,
+}
+
+/// The results of routing the event of a decision, which its transaction does not have to compute again.
+#[derive(Clone, Copy, Debug)]
+pub struct RoutedEvent {
+    /// The partition that stores the event.
+    pub home: u16,
+    /// The hash of the event's ID.
+    pub decision_id: Option<[u8; 16]>,
 }
 
 impl Footprint {

@@ -65,6 +65,8 @@ pub struct Tx<'a> {
     now_us: i64,
     seed: u64,
     pub decision: Decision,
+    /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
+    pub decision_id: Option<[u8; 16]>,
     interrupt: &'a Interrupt,
     /// The number that identifies this transaction to `interrupt`.
     number: u64,
@@ -80,7 +82,17 @@ impl<'a> Tx<'a> {
         let decision = Decision::default();
         let interrupt = &NEVER;
         let number = u64::MAX;
-        Tx { store, tables, now_us, seed, decision, interrupt, number, calls: PolicyCalls::default() }
+        Tx {
+            store,
+            tables,
+            now_us,
+            seed,
+            decision,
+            decision_id: None,
+            interrupt,
+            number,
+            calls: PolicyCalls::default(),
+        }
     }
 
     /// Mixes the partition number into the random seed.
@@ -178,6 +190,8 @@ pub struct MultiTx<'a> {
     now_us: i64,
     seed: u64,
     pub decision: Decision,
+    /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
+    pub decision_id: Option<[u8; 16]>,
     interrupt: &'a Interrupt,
     number: u64,
     pub(crate) calls: PolicyCalls<'a>,
@@ -197,7 +211,19 @@ impl<'a> MultiTx<'a> {
         let decision = Decision::default();
         let interrupt = &NEVER;
         let calls = PolicyCalls::default();
-        MultiTx { stores, held, ring, tables, now_us, seed, decision, interrupt, number: u64::MAX, calls }
+        MultiTx {
+            stores,
+            held,
+            ring,
+            tables,
+            now_us,
+            seed,
+            decision,
+            decision_id: None,
+            interrupt,
+            number: u64::MAX,
+            calls,
+        }
     }
 
     /// Attaches the policies that the procedure can call.
@@ -336,6 +362,15 @@ impl<'a> AnyTx<'_, 'a> {
         match self {
             AnyTx::Single(tx) => tx.now_us(),
             AnyTx::Multi(tx) => tx.now_us(),
+        }
+    }
+
+    /// Returns [`Tx::decision_id`].
+    #[inline]
+    pub fn decision_id(&self) -> Option<[u8; 16]> {
+        match self {
+            AnyTx::Single(tx) => tx.decision_id,
+            AnyTx::Multi(tx) => tx.decision_id,
         }
     }
 

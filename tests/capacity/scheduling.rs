@@ -19,7 +19,7 @@ use tollgate_engine::{
     long_calls::ShortProcedures,
     submission::Submission,
 };
-use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure};
+use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, partitions::RoutedEvent};
 use tollgate_registry::Registry;
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
@@ -108,7 +108,10 @@ struct Harness {
 
 impl Harness {
     fn new() -> Harness {
-        let registry = registry(Vec::new());
+        Harness::with(registry(Vec::new()))
+    }
+
+    fn with(registry: Arc<Registry>) -> Harness {
         Harness {
             engine: leading(&registry, PARTITIONS),
             registry,
@@ -353,4 +356,26 @@ fn kafka_batch_with_incomplete_footprint_is_restarted_and_applied_once() {
     harness.produce("Unforeseen", 0, NOT_IDEMPOTENT, &[[key(1), key(1), 0], [key(1), key(5), 1]]);
     assert_eq!(harness.settle(), (1, vec![]));
     assert_eq!((harness.rows(), harness.engine.counters.restarts), (4, 1));
+}
+
+#[test]
+fn routed_decision_id_is_used_only_with_the_same_registry_entry() {
+    let new_registry = || {
+        let code = |tx: &mut MultiTx<'_>, _: i64, _: i64, _: i64| {
+            tx.decision_id.map(|_| 0_i64).ok_or(Abort::user("no ID"))
+        };
+        let procedure = Procedure::multi("Routed", ["id", "other", "step"], code).with_footprint(|_, _| {
+            let event = Some(RoutedEvent { home: 0, decision_id: Some([7; 16]) });
+            Some(Footprint { partitions: [0].into_iter().collect(), event, ..Footprint::default() })
+        });
+        registry(vec![procedure])
+    };
+
+    let mut harness = Harness::with(new_registry());
+    harness.submit("Routed", [0; 3], 0);
+    assert_eq!(harness.settle(), (1, vec![]));
+
+    harness.registry = new_registry();
+    harness.submit("Routed", [0; 3], 0);
+    assert_eq!(harness.settle(), (0, vec![FailureKind::Aborted]));
 }

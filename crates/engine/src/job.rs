@@ -26,7 +26,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 use tollgate_cluster::consensus::LeaderEpoch;
-use tollgate_procedures::PartitionSet;
+use tollgate_procedures::{PartitionSet, partitions::RoutedEvent};
 use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
 use tollgate_schema::ring::Ring;
 use tollgate_storage::Savepoint;
@@ -53,6 +53,8 @@ pub(crate) struct Work {
     /// Whether a network thread must not run this work.
     pub needs_executor: bool,
     pub is_keyed: bool,
+    /// The event of a keyed decision, and the serial number of the registry entry that routed it.
+    pub routed: Option<(u64, RoutedEvent)>,
     pub was_parked: bool,
     /// The time at which a call first had to wait for the windows of a very large key.
     pub waiting_since_us: Option<i64>,
@@ -281,8 +283,11 @@ impl Job {
                 }
 
                 let registry = rebound_registry.as_ref().unwrap_or(&initial);
-                let request =
-                    Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
+                let registered = registry.get(call.procedure);
+                // Another version of the policy may take the ID from another field.
+                let routed = work.routed.filter(|(serial, _)| *serial == registered.serial);
+                let decision_id = routed.and_then(|(_, event)| event.decision_id);
+                let request = Request { registered, batch, call, scope: &scope, now_us, decision_id };
                 if let Some(since_us) = work.waiting_since_us {
                     self.build_windows(&request, work, since_us)?;
                 }
@@ -364,8 +369,10 @@ impl Job {
                 && held.any(|partition| partition.store().is_tiered())
             {
                 let stores = &self.partitions[..];
-                let missing =
-                    |parameters| read_ahead::missing(policy, &self.ring, stores, parameters, request.now_us);
+                let Request { decision_id, now_us, .. } = *request;
+                let missing = |parameters| {
+                    read_ahead::missing(policy, &self.ring, stores, parameters, decision_id, now_us)
+                };
                 let reads = match request.call.payload_kind {
                     PayloadKind::Parameters => missing(request.parameters()),
                     PayloadKind::Ingest => {
@@ -428,6 +435,8 @@ struct Request<'a> {
     call: &'a Call,
     scope: &'a Scope,
     now_us: i64,
+    /// See [`RoutedEvent::decision_id`].
+    decision_id: Option<[u8; 16]>,
 }
 
 impl<'a> Request<'a> {

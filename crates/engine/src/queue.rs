@@ -398,7 +398,7 @@ impl<T: Default> Queue<T> {
     pub(crate) fn remove(&mut self, id: EntryId) {
         debug_assert!(self.entries[id].has_started, "the entry has not run");
 
-        let Footprint { partitions, keys } = std::mem::take(&mut self.entries[id].order);
+        let Footprint { partitions, keys, .. } = std::mem::take(&mut self.entries[id].order);
         for lane in partitions.iter() {
             debug_assert_eq!(self.lanes[usize::from(lane)][0].id, id, "the entry ran out of turn");
             self.end_turn(lane.into());

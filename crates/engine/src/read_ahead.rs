@@ -3,7 +3,7 @@
 
 use crate::{partition::Partition, prefetch::Stores, queue::EntryId};
 use std::ops::RangeInclusive;
-use tollgate_rules::{Policy, runtime::routing::KeyRead};
+use tollgate_rules::{Policy, model::DecisionId, runtime::routing::KeyRead};
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 use tollgate_storage::tier::ReadAhead;
 
@@ -38,10 +38,11 @@ pub(crate) fn missing(
     ring: &Ring,
     partitions: &[Option<Box<Partition>>],
     parameters: &[u8],
+    decision_id: Option<DecisionId>,
     now_us: i64,
 ) -> Vec<DiskRead> {
     let mut reads = Vec::new();
-    policy.visit_reads(ring, parameters, now_us, |KeyRead { partition, table, key, times }| {
+    policy.visit_reads(ring, parameters, decision_id, now_us, |KeyRead { partition, table, key, times }| {
         let Some(store) = partitions.store(partition) else { return false };
         let Some(times) = store.uncached_times(table, key, times) else { return false };
 

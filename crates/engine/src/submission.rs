@@ -25,6 +25,8 @@ pub(crate) struct Keys {
     pub home: Option<PartitionId>,
     /// Whether the footprint lacks keys, so that the call must be ordered by its partitions too.
     pub is_exclusive: bool,
+    /// The serial number of the registry entry that computed the footprint.
+    pub serial: u64,
 }
 
 /// A batch with the footprints of its calls.
@@ -71,10 +73,10 @@ fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, paramet
         // The footprint becomes the call's locks, so it is unusable without the call's partition.
         Target::Partition(id) if !footprint.partitions.contains(id) => return None,
         Target::Partition(id) => Some(id),
-        Target::All => registered.policy.as_ref().and_then(|policy| policy.partition_of(ring, parameters)),
+        Target::All => footprint.event.map(|event| event.home),
     };
 
-    Some(Keys { footprint, home, is_exclusive: false })
+    Some(Keys { footprint, home, is_exclusive: false, serial: registered.serial })
 }
 
 /// Combines the footprints of the records of a multi-partition ingest batch.
@@ -106,7 +108,7 @@ fn ingest_keys(registered: &RegisteredProcedure, ring: &Ring, bytes: &[u8]) -> O
         });
 
     let footprint = if is_narrow { combined } else { Footprint { partitions: all, ..order } };
-    Some(Keys { footprint, home: None, is_exclusive: !is_narrow })
+    Some(Keys { footprint, home: None, is_exclusive: !is_narrow, serial: registered.serial })
 }
 
 /// Returns a call's footprint, unless the procedure has none, panics or returns an invalid one.

@@ -161,7 +161,8 @@ impl Engine {
         footprint: Option<Keys>,
         epoch: Option<LeaderEpoch>,
     ) -> EntryId {
-        if let Some(Keys { footprint, home, is_exclusive }) = footprint {
+        if let Some(Keys { footprint, home, is_exclusive, serial }) = footprint {
+            let routed = footprint.event.map(|event| (serial, event));
             let id = if is_exclusive {
                 self.queue.push_exclusive_with_keys(footprint)
             } else {
@@ -170,6 +171,7 @@ impl Engine {
 
             let work = &mut self.queue.entry(id).work;
             work.is_keyed = !is_exclusive;
+            work.routed = routed;
             work.needs_executor = true;
             work.leader_epoch = epoch;
             return id;

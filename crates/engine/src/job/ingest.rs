@@ -31,7 +31,7 @@ impl Job {
     /// procedure between single- and multi-partition between a partially applied batch and its retry.
     #[inline(never)]
     pub(super) fn run_ingest_batch(&mut self, request: &Request<'_>) -> Result<(), Rollback> {
-        let Request { registered, batch, call, scope, now_us } = *request;
+        let Request { registered, batch, call, scope, now_us, .. } = *request;
         let (header, records) = IngestReader::new(request.parameters());
         let home = [request.home()];
         let is_multi = call.target == Target::All;
@@ -110,7 +110,8 @@ impl Job {
             && footprint.partitions.is_subset(request.scope.set)
         {
             narrow.assign(footprint.partitions);
-            attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
+            let decision_id = footprint.event.and_then(|event| event.decision_id);
+            attempt = Some(self.try_record(&Request { scope: narrow, decision_id, ..*request }, parameters));
         }
 
         // If the footprint was too small, the other partitions of the batch may be enough.

@@ -301,6 +301,7 @@ impl Job {
                     .in_partition(id.into())
                     .interrupted_by(&running.interrupt, running.begin(Some(id), registered.id))
                     .with_policies(&registered.callees);
+                tx.decision_id = request.decision_id;
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
 
@@ -325,6 +326,7 @@ impl Job {
                     .holding(scope.set)
                     .interrupted_by(&running.interrupt, running.begin(None, registered.id))
                     .with_policies(&registered.callees);
+                tx.decision_id = request.decision_id;
                 let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 (outcome, tx.decision())
             }

@@ -82,6 +82,19 @@ pub(crate) fn read_event(
     trigger: &Trigger,
     parameters: &[u8],
     now_us: i64,
+    values: Vec<Value>,
+) -> Result<Event, ParameterError> {
+    read_routed_event(table, trigger, parameters, None, now_us, values)
+}
+
+/// Like [`read_event`], but does not hash the event's ID if routing has already produced `decision_id`.
+#[inline(always)]
+pub(crate) fn read_routed_event(
+    table: &EventTable,
+    trigger: &Trigger,
+    parameters: &[u8],
+    decision_id: Option<DecisionId>,
+    now_us: i64,
     mut values: Vec<Value>,
 ) -> Result<Event, ParameterError> {
     debug_assert_eq!(table.parameters.len(), table.bounds.len(), "each parameter has bounds");
@@ -108,7 +121,13 @@ pub(crate) fn read_event(
     }
 
     reader.finish()?;
-    identify(table, values, now_us)
+    if decision_id.is_none() {
+        return identify(table, values, now_us);
+    }
+
+    let at_us = finish_values(table, &mut values, now_us)?;
+    debug_assert_eq!(decision_id, hash_id(table, &values), "the event was routed with another ID");
+    Ok(Event { values, at_us, id: decision_id })
 }
 
 /// Rounds values as their columns do, so that rules see the same event now and in later histories.
@@ -163,8 +182,13 @@ pub(super) fn identify(
     now_us: i64,
 ) -> Result<Event, ParameterError> {
     let at_us = finish_values(table, &mut values, now_us)?;
-    let id = table.id.and_then(|id| with_text_of(&values[id], |text| table.decision_id(text)));
+    let id = hash_id(table, &values);
     Ok(Event { values, at_us, id })
+}
+
+#[inline]
+fn hash_id(table: &EventTable, values: &[Value]) -> Option<DecisionId> {
+    table.id.and_then(|id| with_text_of(&values[id], |text| table.decision_id(text)))
 }
 
 /// Reads the next parameter, converting it or applying its default.

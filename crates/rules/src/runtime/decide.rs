@@ -76,10 +76,11 @@ pub(super) fn procedure_code(
     let run = move |tx: AnyTx<'_, '_>, parameters: &[u8], results: &mut Results<'_>| {
         Buffers::with(|buffers| {
             let values = take(&mut buffers.event);
-            let event = event_parameters::read_event(
+            let event = event_parameters::read_routed_event(
                 &shared.event,
                 &shared.trigger,
                 parameters,
+                tx.decision_id(),
                 tx.now_us(),
                 values,
             )?;

@@ -3,10 +3,10 @@
 use super::buffers::Buffers;
 use crate::{
     formats::event_parameters::{self, Event},
-    model::{EntityPath, Policy},
+    model::{DecisionId, EntityPath, Policy},
 };
 use std::ops::RangeInclusive;
-use tollgate_procedures::Footprint;
+use tollgate_procedures::{Footprint, partitions::RoutedEvent};
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 
 /// A lookup that a decision is expected to make.
@@ -30,7 +30,10 @@ impl Policy {
         }
 
         // The footprint depends only on keys, so any time will do.
-        self.with_event(ring, parameters, 0, |event, home| {
+        self.with_event(ring, parameters, None, 0, |event, home| {
+            // A timestamp may default to the time of the transaction, which is not known yet.
+            let is_final = self.event.id.is_some_and(|id| !matches!(event.values[id], Value::Timestamp(_)));
+            footprint.event = Some(RoutedEvent { home, decision_id: event.id.filter(|_| is_final) });
             self.add_keys(ring, &event.values, &mut footprint);
 
             // The ID is looked up in its own partition if there is an ID table, and otherwise at home.
@@ -57,16 +60,17 @@ impl Policy {
     }
 
     /// Visits the lookups of a decision at `now_us` that may have to read from disk. `visit` returns whether
-    /// a lookup does.
+    /// a lookup does. `decision_id` is that of the footprint, if it is available.
     pub fn visit_reads(
         &self,
         ring: &Ring,
         parameters: &[u8],
+        decision_id: Option<DecisionId>,
         now_us: i64,
         mut visit: impl FnMut(KeyRead<'_>) -> bool,
     ) {
         let routing = &self.trigger.routing;
-        self.with_event(ring, parameters, now_us, |event, home| {
+        self.with_event(ring, parameters, decision_id, now_us, |event, home| {
             for history in &routing.histories {
                 let key = &event.values[history.key];
                 let from_us =
@@ -91,12 +95,24 @@ impl Policy {
     }
 
     /// Calls `work` with the event and its partition, unless the parameters are invalid.
-    fn with_event(&self, ring: &Ring, parameters: &[u8], now_us: i64, work: impl FnOnce(&Event, u16)) {
+    fn with_event(
+        &self,
+        ring: &Ring,
+        parameters: &[u8],
+        decision_id: Option<DecisionId>,
+        now_us: i64,
+        work: impl FnOnce(&Event, u16),
+    ) {
         Buffers::with(|buffers| {
             let values = std::mem::take(&mut buffers.event);
-            if let Ok(event) =
-                event_parameters::read_event(&self.event, &self.trigger, parameters, now_us, values)
-                && let Some(home) = ring.partition_of_value(&event.values[self.event.home])
+            if let Ok(event) = event_parameters::read_routed_event(
+                &self.event,
+                &self.trigger,
+                parameters,
+                decision_id,
+                now_us,
+                values,
+            ) && let Some(home) = ring.partition_of_value(&event.values[self.event.home])
             {
                 work(&event, home);
                 buffers.event = event.values;
