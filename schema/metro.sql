@@ -72,8 +72,8 @@ CREATE TABLE card_events (
   ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN, -- n: ride n is open, -n: ride n has ended.
                                                               -- For a rejected entry, the check that failed.
   is_fraud       BOOLEAN           HIDDEN,                    -- the label, from a review or a report
-  tollgate_arrival TIMESTAMP       DEFAULT NOW HIDDEN,        -- these two replace the stored decision of a tap
-  tollgate_result  INTEGER         HIDDEN                     -- that no rule has flagged
+  tollgate_arrival TIMESTAMP       DEFAULT NOW HIDDEN,        -- these two replace the stored decision of a
+  tollgate_result  INTEGER         HIDDEN                     -- tap that no rule has flagged
 );
 PARTITION TABLE card_events ON COLUMN card_id;
 CREATE INDEX card_events_by_card ON card_events (card_id, date_time, activity_code);

@@ -41,13 +41,14 @@ pub trait Callee: Send + Sync {
     /// Returns the personal data that the result can contain.
     fn personal_reads(&self, catalog: &Catalog) -> PersonalReads;
 
-    /// Decides an event, and writes its row, its decision and the side effects. With a `refusal`, the event is
-    /// rejected for that reason instead of being evaluated. The transaction may restart with more partitions.
+    /// Decides an event, and writes its row, its decision and the side effects. With a `refusal`, the event
+    /// is rejected for that reason instead of being evaluated. The transaction may restart with more
+    /// partitions.
     ///
     /// # Errors
     ///
     /// Fails if the event is invalid or a write fails, and with [`DUPLICATE_EVENT`] if the event's ID
-    /// already has a decision. Nothing is written in that last case. In the others, the caller must roll back.
+    /// already has a decision. Nothing is written then.
     fn call<'p>(
         &'p self,
         tx: AnyTx<'_, '_>,
@@ -173,16 +174,16 @@ impl<'a> PolicyCalls<'a> {
 macro_rules! policy_calls {
     ($transaction:ident, $variant:path) => {
         impl<'a> $transaction<'a> {
-            /// Has a policy decide an event, exactly as if a client had sent it. The event's row, the decision
-            /// and its side effects commit or roll back with this transaction.
+            /// Has a policy decide an event, exactly as if a client had sent it. The event's row, the
+            /// decision and its side effects commit or roll back with this transaction.
             ///
             /// `policy` is a name that the procedure has declared with
             /// [`Procedure::calling`](crate::Procedure::calling).
             ///
             /// # Errors
             ///
-            /// Fails with the code [`DUPLICATE_EVENT`] if the event's ID already has a decision. Nothing has
-            /// been written then, so you can handle it. Return any other error, so that the call rolls back.
+            /// Fails if the event is invalid or a write fails, and with the code [`DUPLICATE_EVENT`] if the
+            /// event's ID already has a decision. Nothing is written then.
             #[inline]
             pub fn decide(&mut self, policy: &str, event: impl ToEvent) -> Result<PolicyDecision<'a>, Abort> {
                 self.call_policy(policy, event, None)

@@ -170,8 +170,7 @@ const checks = {
     await checkAppearance(page, "overview-metro");
     await page.goto(`${node.base}/console/decisions?rule=double_tap`);
     await heading2(page, "1 decision");
-    const [fraud] = (await node.get("/api/v1/decisions?rule=double_tap")).decisions;
-    await page.goto(`${node.base}/console/decisions/${fraud.id}`);
+    await page.getByRole("link", { name: "entry at Harvard" }).first().click();
     await heading(page, "Blocked: Two taps in one second.");
     await region(page, "Passed checks").getByText("The card was enabled").waitFor();
     await close();

@@ -84,7 +84,8 @@ fn taps_are_counted_exactly_across_a_failover() {
     line::load(&cluster.nodes[0]);
     line::new_card(&mut cluster.nodes[0].connect(), 7, 500);
 
-    // The taps are accepted, fraudulent, accepted and refused. The indexer has had no time to count the first.
+    // The taps are accepted, fraudulent, accepted and refused. The indexer has had no time to count the
+    // first.
     for (index, offset_ms) in [0, 500, 60_000, 120_000].into_iter().enumerate() {
         let leader = cluster.leader();
         let tap = [7.into(), (MORNING_MS + offset_ms).into(), 4.into(), 1.into(), 0.into()];

@@ -238,8 +238,8 @@ impl<'v> HistorySnapshot<'v> {
         tables.iter().try_for_each(|table| self.visit(*table, with_strings, progress, &mut visit))
     }
 
-    /// Visits the stored decisions of all packs, and the unflagged decisions in the event tables of `policies`,
-    /// in arbitrary order.
+    /// Visits the stored decisions of all packs, and the unflagged decisions in the event tables of
+    /// `policies`, in arbitrary order.
     fn visit_decisions(
         &self,
         policies: &[&Policy],

@@ -40,7 +40,7 @@ fn policy_procedures(policies: &Policies, event_readers: &EventReaders) -> Vec<P
     ];
 
     procedures.extend(cases::procedures(policies));
-    procedures.extend(search::procedures(policies));
+    procedures.extend(search::procedures(policies, event_readers));
     procedures.extend(histories::procedures(policies, event_readers.clone()));
     procedures
 }

@@ -147,13 +147,14 @@ impl Writer<'_, '_> {
         procedure.check_tokens(&parameters)?;
 
         let tables = registered.map_or(&[][..], |registered| &registered.tables);
+        let callees = registered.map_or(&[][..], |registered| &registered.callees);
         let now_us = self.now_us;
         let seed = self.now_us as u64;
         let code = match &procedure.code {
             Code::Single(code) => code,
             Code::Multi(code) => {
                 let stores = self.stores.iter_mut().map(|store| &mut **store).collect();
-                let mut tx = MultiTx::new(stores, self.ring, tables, now_us, seed);
+                let mut tx = MultiTx::new(stores, self.ring, tables, now_us, seed).with_policies(callees);
                 return code(&mut tx, &parameters, &mut Results::new(&mut response));
             }
         };
@@ -178,7 +179,7 @@ impl Writer<'_, '_> {
             // Prevent the procedure from writing to a replicated table.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
-            let mut tx = tx.with_policies(registered.map_or(&[], |registered| &registered.callees));
+            let mut tx = tx.with_policies(callees);
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
             if let Some(scope) = scope {
                 store.guard(scope);

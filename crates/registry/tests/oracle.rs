@@ -1,5 +1,6 @@
 //! Differential test of the metro procedures against a naive oracle that uses plain maps. Up to a million
-//! random calls, including late, duplicate, boundary and invalid taps, must produce the same results and rows.
+//! random calls, including late, duplicate, boundary and invalid taps, must produce the same results and
+//! rows.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::collections::BTreeMap;

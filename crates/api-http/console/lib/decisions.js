@@ -20,7 +20,10 @@ export const scoreText = (score) => (score === NO_SCORE ? "no score" : (score ??
 export const decisionKey = ({ id, at }) => `${id} ${at}`;
 
 /** Returns the event ID, the event description, or a shortened decision ID. */
-export const decisionName = (decision) => decision.event ?? decision.what ?? `${decision.id.slice(0, 8)}…`;
+export const decisionName = (decision) => decision.event ?? decision.what ?? shortId(decision.id);
+
+/** Abbreviates a decision ID. Those of unflagged decisions start with their policy, and differ at the end. */
+export const shortId = (id) => (id.includes(":") ? `…${id.slice(-8)}` : `${id.slice(0, 8)}…`);
 
 /** Returns the reasons that support a decision, excluding those of overridden rules. */
 export const reasonsOf = ({ grounds, reasons }) => grounds ?? reasons ?? [];

@@ -89,7 +89,8 @@ fn reevaluate(
     Ok(differs)
 }
 
-/// Rule inputs whose histories end before a decision. Entity rows, lists and ledgers have their current state.
+/// Rule inputs whose histories end before a decision. Entity rows, lists and ledgers have their current
+/// state.
 struct InputsBefore<'a> {
     current: StoreInputs<'a>,
     policy: &'a Policy,

@@ -46,7 +46,7 @@ message! {
         decision: Bytes,
         label: Option<String>,
         is_fraud: Option<bool>,
-        /// The description of an unflagged event, if its table has a reader.
+        /// The description of the event, if its table has a reader.
         description: Option<String>,
     }
 }

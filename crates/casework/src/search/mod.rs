@@ -21,16 +21,51 @@ mod varint;
 pub use events::EventSearch;
 
 use tollgate_procedures::{abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::Tx};
-use tollgate_rules::Policies;
+use tollgate_rules::{
+    Policies, Policy,
+    event_reader::EventReaders,
+    runtime::{labels, stored_decision::DecisionHeader},
+};
+use tollgate_storage::{Store, typed::Access};
 
 /// Returns the system procedures that index, search and count stored decisions.
-pub(crate) fn procedures(policies: &Policies) -> [Procedure; 4] {
+pub(crate) fn procedures(policies: &Policies, readers: &EventReaders) -> [Procedure; 4] {
+    let searched = policies.clone();
+    let readers = readers.clone();
+    let search = move |tx: &mut Tx<'_>, call| {
+        let mut matches = scan::search(&searched, tx, call)?;
+        for hit in &mut matches.hits {
+            hit.description = describe(&searched, &readers, tx.store(), &hit.decision)?;
+        }
+        Ok(matches)
+    };
+
     [
         procedure(policies, indexer::step),
         procedure(policies, indexer::count).freeing_space(),
-        procedure(policies, scan::search).read_only(),
+        Procedure::system(search).read_only(),
         procedure(policies, totals::read).read_only(),
     ]
+}
+
+/// Returns the description of a stored decision's event, if its table has a reader and still has its row.
+fn describe(
+    policies: &Policies,
+    readers: &EventReaders,
+    store: &Store,
+    decision: &[u8],
+) -> Result<Option<String>, Abort> {
+    let header = DecisionHeader::read(decision)?;
+    let Some(Policy { event, .. }) = policies.get(&header.pack, &header.policy).map(|policy| &**policy)
+    else {
+        return Ok(None);
+    };
+    let Some(reader) = readers.get(&event.table_name) else { return Ok(None) };
+
+    let mut decision = header.decode()?;
+    decision.adapt_to(event);
+    let row = labels::event_row(event, store, &decision).ok().flatten();
+    Ok(row.map(|row| reader.record(store, row.as_ref()).summary))
 }
 
 fn procedure<C: SystemCall>(

@@ -321,7 +321,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
 
     let label = definition.event.as_ref().and_then(|event| event.label.as_ref());
     if let Some(label) = label
-        && policy.event.id.is_none()
+        && !policy.event.is_identified()
     {
         let message = format!(
             "procedure {}.label is not created, because labels require an `id` in [event]",

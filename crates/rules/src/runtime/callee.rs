@@ -14,6 +14,7 @@ use crate::{
     masking,
     model::{OutputField, Policies, Policy, hex, with_text_of},
 };
+use smallvec::SmallVec;
 use std::{
     mem::take,
     sync::{Arc, OnceLock},
@@ -29,6 +30,7 @@ use tollgate_schema::{
     catalog::Catalog, mask::PersonalReads, record::column_value, suggest::did_you_mean, types::Type,
     value::Value,
 };
+use tollgate_storage::replicated;
 
 /// The server's token key, which is read after the procedures are compiled.
 pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
@@ -188,8 +190,8 @@ impl PolicyCallee {
         let event = &self.policy.event;
         let id = event.id.expect("only an event with an ID can be repeated");
         let message = format!(
-            "policy {} has already decided the event with this {}; use a new ID for a new event, or handle this \
-             error (unique_violation in PL/pgSQL) to answer a retry (the decision ID is {})",
+            "policy {} has already decided the event with this {}; use a new ID for a new event, or handle \
+             this error (unique_violation in PL/pgSQL) to answer a retry (the decision ID is {})",
             self.policy.id.full_name,
             event.names[id],
             earlier.output_cell(OutputField::Id, ListFormat::Json, &mut String::new()).into_value(),
@@ -244,6 +246,7 @@ impl Callee for PolicyCallee {
         let has_response = row.is_none() || self.computes_response;
 
         self.prepare(&mut tx)?;
+        let marks: SmallVec<[_; 4]> = tx.held_stores().iter().map(|store| store.mark()).collect();
         let result = Buffers::with(|buffers| {
             let event = self.read(&mut tx, event, take(&mut buffers.event))?;
             let submitted = Submitted { event, row, refusal, needs_id: has_response };
@@ -252,6 +255,11 @@ impl Callee for PolicyCallee {
                 None => Err(self.duplicate_error(decided)),
             })?
         });
+
+        // The procedure may handle the error, and must not commit half a decision.
+        if result.is_err() {
+            replicated::roll_back(tx.held_stores(), marks);
+        }
 
         result.map_err(|abort| match abort {
             // The invalid parameter belongs to the policy, not to the procedure that the client called.

@@ -64,7 +64,8 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     procedure.with_footprint(move |ring, parameters| policy.footprint(ring, parameters))
 }
 
-/// Returns the partitioning and code of a procedure that decodes an event of `policy` and passes it to `work`.
+/// Returns the partitioning and code of a procedure that decodes an event of `policy` and passes it to
+/// `work`.
 pub(super) fn procedure_code(
     policy: &Arc<Policy>,
     work: impl Fn(&Policy, AnyTx<'_, '_>, Event, &mut Buffers, &mut Results<'_>) -> Result<(), Abort>

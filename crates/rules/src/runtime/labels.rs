@@ -201,10 +201,14 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
 }
 
 /// Builds the procedure `<procedure>.label(id, label)`, which returns 1, or 0 if the event is unknown.
-/// Returns `None` if the policy has no ID or label column.
+/// Returns `None` if the policy's events cannot be labeled.
 pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
-    let label = policy.event.label?;
-    let id = policy.event.id?;
+    let label = policy.event.label.filter(|_| policy.event.is_identified())?;
+    let (id_name, id_type) = match policy.event.id {
+        Some(id) => (policy.event.names[id].clone(), policy.event.parameters[id].column_type),
+        None => ("decision_id".to_string(), VARCHAR_DEFAULT),
+    };
+
     let name = format!("{}.label", policy.trigger.procedure);
     let parameter = |name: &str, column_type, nullable| Parameter {
         name: name.to_string(),
@@ -213,10 +217,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         omittable: false,
     };
 
-    let parameters = vec![
-        parameter(&policy.event.names[id], policy.event.parameters[id].column_type, false),
-        parameter("label", VARCHAR_DEFAULT, true),
-    ];
+    let parameters = vec![parameter(&id_name, id_type, false), parameter("label", VARCHAR_DEFAULT, true)];
 
     let routed = policy.clone();
     let policy = policy.clone();
@@ -234,7 +235,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
             read.map_err(|reason| Abort::from(ParameterError::value(name, position, reason)))
         };
 
-        let event = text(0, &policy.event.names[id])?.unwrap_or_default();
+        let event = text(0, &id_name)?.unwrap_or_default();
         let value = text(1, "label")?;
         let event_label = EventLabel::new(&event, value.as_deref());
 
@@ -344,8 +345,8 @@ fn apply_label(
     Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
 }
 
-/// Finds the decision that a user names by `text`, which yields `id`. If the decision is not stored, this also
-/// returns the row that records it.
+/// Finds the decision that a user names by `text`, which yields `id`. If the decision is not stored, this
+/// also returns the row that records it.
 fn find_decision(
     policy: &Policy,
     store: &Store,

@@ -1,8 +1,8 @@
 //! Decisions that are not stored, because their policy has `store = "flagged"` and no rule matched.
 //!
-//! Such decisions have only a few distinct *results*: an action, a score and the ruleset. Each partition stores
-//! a result once, and an event's row refers to it. The row and the result together yield the whole decision
-//! except its observations, which a replay computes again from the rows that arrived earlier.
+//! Such decisions have only a few distinct *results*: an action, a score and the ruleset. Each partition
+//! stores a result once, and an event's row refers to it. The row and the result together yield the whole
+//! decision except its observations, which a replay computes again from the rows that arrived earlier.
 //!
 //! The indexer never sees these decisions, so their transactions count them in *tallies*.
 
@@ -163,8 +163,8 @@ fn encode_result(decision: &StoredDecision<'_>) -> Vec<u8> {
     bytes
 }
 
-/// The public ID of a decision that is not stored, such as `transit.entry_fraud:4242:<time>:<arrival>`. Unlike
-/// a decision ID, it leads to the event's row.
+/// The public ID of a decision that is not stored, such as `transit.entry_fraud:4242:<time>:<arrival>`.
+/// Unlike a decision ID, it leads to the event's row.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reference<'a> {
     /// The policy, as `pack.name`.

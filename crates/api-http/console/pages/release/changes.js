@@ -15,6 +15,7 @@ import {
   TextField,
   Time,
 } from "../../components/index.js";
+import { shortId } from "../../lib/decisions.js";
 import { count } from "../../lib/format.js";
 import { useDebounced, useQuery } from "../../lib/hooks.js";
 import { get, withQuery } from "../../lib/http.js";
@@ -44,7 +45,7 @@ async function readPage(path, filter, cursor, signal) {
 
 function columnsOf(pack, name, rows) {
   const kind = findPolicy(name, pack)?.entities[0]?.name;
-  const event = ({ id, event_id }) => html`<${DecisionLink} id=${id}>${event_id ?? id.slice(0, 8)}<//>`;
+  const event = ({ id, event_id }) => html`<${DecisionLink} id=${id}>${event_id ?? shortId(id)}<//>`;
   const score = ({ before, after }) => [before?.score, after.score].filter(Number.isInteger).join(" → ");
   const amount = (row) => policyMoney(row.amount, `${pack}.${name}`, row.currency);
   const label = (row) =>

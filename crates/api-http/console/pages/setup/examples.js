@@ -7,6 +7,7 @@ import { fullName } from "../../lib/policies.js";
 import { hasPermission } from "../../lib/session.js";
 
 const TAP = "ValidateEntry";
+const METRO_POLICY = "transit.entry_fraud";
 
 /** The first stations of the demo line, in order of ID starting at 1. */
 const STATIONS = ["Alewife", "Davis Square", "Porter Square", "Harvard", "Central Square", "Kendall Square"];
@@ -65,7 +66,12 @@ function metro() {
         TAP,
         typed(values, at).map(([, , value]) => value),
       );
-      return { message, findId: () => `${TAP}:${card_id}:${at * 1000}:0` };
+      const findId = async () => {
+        const query = { policy: METRO_POLICY, before: new Date(at + 1).toISOString(), limit: 1 };
+        const { histories } = await get(apiPath("decisions", "about", String(card_id)), query);
+        return histories[0].events[0].id;
+      };
+      return { message, findId };
     },
   };
 }
@@ -141,7 +147,7 @@ export async function readExamples(policies) {
     return policyExample(policy, schema, isFlat ? path : null);
   };
   // The metro's policy is meant to be called by its procedure, which also charges the fare.
-  const isDirect = (policy) => policy.stores_decisions && fullName(policy) !== "transit.entry_fraud";
+  const isDirect = (policy) => policy.stores_decisions && fullName(policy) !== METRO_POLICY;
   const callable = policies.filter((policy) => isDirect(policy) && schemaOf(policy.procedure));
   return [...callable.map(example), ...(schemaOf(TAP) ? [metro()] : [])];
 }
