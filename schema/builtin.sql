@@ -53,6 +53,7 @@ CREATE TABLE TOLLGATE_PRODUCERS (
   EPOCH          SMALLINT            NOT NULL,
   AT             TIMESTAMP           NOT NULL,
   BATCHES        VARBINARY(100)      NOT NULL,
+  DELEGATED_AT   TIMESTAMP,                     -- if set, only the row in the home partition is current
   PRIMARY KEY (TOPIC, PART, PRODUCER)
 ) USING TTL 24 HOURS ON COLUMN AT;
 

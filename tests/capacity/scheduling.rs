@@ -129,13 +129,17 @@ impl Harness {
 
     /// Submits a Kafka batch for the topic partition that `home` stores.
     fn produce(&mut self, name: &str, home: u16, producer: i64, records: &[[i64; 3]]) {
+        self.produce_at(name, home, producer, 0, records);
+    }
+
+    fn produce_at(&mut self, name: &str, home: u16, producer: i64, sequence: i32, records: &[[i64; 3]]) {
         let mut writer = IngestWriter::new(&IngestHeader {
             routing: 0,
             topic: 1,
             part: home.into(),
             producer,
             epoch: 0,
-            sequence: 0,
+            sequence,
             count: records.len() as i32,
             home,
             dead_letters: None,
@@ -322,10 +326,25 @@ fn kafka_batch_locks_only_the_partitions_of_its_records() {
     harness.engine.finish(&mut job);
     assert_eq!(harness.settle(), (1, vec![]));
     assert_eq!((harness.rows(), harness.engine.counters.restarts), (6, 0));
+}
 
-    harness.produce("Step", 0, 1, &[[key(7), key(7), 0]]);
-    let _job = harness.start();
-    assert!(harness.unlocked().is_empty(), "every partition tracks an idempotent producer");
+#[test]
+fn only_the_first_batch_of_an_idempotent_producer_locks_all_partitions() {
+    let mut harness = Harness::new();
+    harness.produce_at("Step", 0, 1, 0, &[[key(7), key(7), 0]]);
+    assert_eq!(harness.settle(), (1, vec![]));
+    assert_eq!(harness.engine.counters.restarts, 1);
+
+    // The second of these is a retry.
+    for _ in 0..2 {
+        harness.produce_at("Step", 0, 1, 1, &[[key(1), key(2), 1]]);
+        let mut job = harness.start();
+        assert_eq!(harness.unlocked(), [3, 4, 5, 6, 7]);
+
+        harness.engine.finish(&mut job);
+        assert_eq!(harness.settle(), (1, vec![]));
+        assert_eq!((harness.rows(), harness.engine.counters.restarts), (4, 1));
+    }
 }
 
 #[test]

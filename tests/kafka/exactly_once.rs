@@ -59,7 +59,7 @@ fn registry() -> Registry {
 
     let procedures = vec![
         Procedure::single("Put", ["id", "fails"], put),
-        Procedure::multi("PutAnywhere", ["id", "fails"], put_anywhere),
+        Procedure::multi("PutAnywhere", ["id", "fails"], put_anywhere).with_keys(["id"]),
         Procedure::single("Rows", ["id"], rows).read_only(),
         Procedure::single("Ids", ["id"], ids).read_only(),
     ];
@@ -419,11 +419,13 @@ fn batch_admission_matches_model() {
                 _ => next_batch(&mut random, &mut ids, &sent),
             };
 
-            let is_multi_partition = random.random_ratio(1, 3);
+            // Only a run of whole batches lets the partitions delegate a producer to its home.
+            let is_multi_partition = random.random_ratio(if seed % 2 == 0 { 2 } else { 5 }, 6);
             if is_multi_partition {
                 let result = harness.ingest("PutAnywhere", Target::All, &batch);
                 let expected = oracle.feed_all(&batch);
                 assert_eq!(result, expected, "seed {seed}, step {step}: {batch:?}");
+                *results.entry(result[0]).or_default() += 1;
             }
 
             for partition in 0..PARTITIONS {

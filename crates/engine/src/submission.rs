@@ -82,10 +82,6 @@ fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, paramet
 /// Combines the footprints of the records of a multi-partition ingest batch.
 fn ingest_keys(registered: &RegisteredProcedure, ring: &Ring, bytes: &[u8]) -> Option<Keys> {
     let (header, mut records) = IngestReader::new(bytes);
-    // Every partition tracks the sequence numbers of an idempotent producer (invariant 25).
-    if header.producer >= 0 {
-        return None;
-    }
 
     // This key keeps the batches of a topic partition in order, even if their records are unrelated.
     let mut order = Footprint::default();

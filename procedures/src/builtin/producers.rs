@@ -3,6 +3,9 @@
 //! The latest batches are recorded per producer and topic partition. Every data partition that applies part
 //! of a batch records it in the same transaction, so the record and the batch's effects commit atomically.
 //!
+//! A multi-partition batch commits atomically, so one record of it is enough. Once all partitions agree on a
+//! producer's state, they *delegate* it to the batch's home partition, and later batches need not lock them.
+//!
 //! The rules follow Kafka:
 //! - Sequence numbers must be contiguous, but an unknown producer may start at any number.
 //! - A duplicate batch gets its original response.
@@ -113,6 +116,7 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
     let mut batches: Vec<AcceptedBatch> = Vec::with_capacity(BATCHES_RETAINED + 1);
     let read = tx.read();
     let stored = read.tollgate_producers().get(incoming.topic, incoming.part, incoming.producer);
+    let delegated_at = stored.and_then(|stored| stored.delegated_at());
     if let Some(stored) = stored.filter(|stored| stored.epoch() == incoming.epoch) {
         batches.extend(decode_batches(stored.batches()));
     }
@@ -124,8 +128,18 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         base_offset,
     });
     let retained = &batches[batches.len().saturating_sub(BATCHES_RETAINED)..];
+    write(tx, incoming, incoming.epoch, retained, delegated_at)
+}
+
+fn write(
+    tx: &mut Tx<'_>,
+    ProducerBatch { topic, part, producer, .. }: &ProducerBatch,
+    epoch: i16,
+    batches: &[AcceptedBatch],
+    delegated_at: Option<i64>,
+) -> Result<(), WriteError> {
     let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
-    for batch in retained {
+    for batch in batches {
         bytes.extend_from_slice(&batch.first.to_le_bytes());
         bytes.extend_from_slice(&batch.last.to_le_bytes());
         bytes.extend_from_slice(&batch.routing.to_le_bytes());
@@ -133,15 +147,58 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
     }
 
     let row = TollgateProducers {
-        topic: incoming.topic,
-        part: incoming.part,
-        producer: incoming.producer,
-        epoch: incoming.epoch,
+        topic: *topic,
+        part: *part,
+        producer: *producer,
+        epoch,
         at: tx.now_us(),
         batches: &bytes,
+        delegated_at,
     };
     tx.tollgate_producers().upsert(row)?;
     Ok(())
+}
+
+/// A producer's epoch and latest batches, without the offsets that only the home partition has.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ProducerState {
+    epoch: i16,
+    batches: Vec<AcceptedBatch>,
+}
+
+/// Returns the state of a batch's producer.
+pub fn state(tx: &Tx<'_>, incoming: &ProducerBatch) -> Option<ProducerState> {
+    let stored = tx.read().tollgate_producers().get(incoming.topic, incoming.part, incoming.producer)?;
+    let batches =
+        decode_batches(stored.batches()).map(|batch| AcceptedBatch { base_offset: NO_OFFSET, ..batch });
+    Some(ProducerState { epoch: stored.epoch(), batches: batches.collect() })
+}
+
+/// Replaces a delegated state with that of the home partition.
+pub fn set_state(
+    tx: &mut Tx<'_>,
+    incoming: &ProducerBatch,
+    state: Option<&ProducerState>,
+) -> Result<(), WriteError> {
+    match state {
+        Some(state) => write(tx, incoming, state.epoch, &state.batches, None),
+        None => tx.tollgate_producers().delete(incoming.topic, incoming.part, incoming.producer).map(drop),
+    }
+}
+
+/// Returns the time at which the state of a batch's producer was delegated to the home partition.
+pub fn delegated_at(tx: &Tx<'_>, incoming: &ProducerBatch) -> Option<i64> {
+    tx.read().tollgate_producers().get(incoming.topic, incoming.part, incoming.producer)?.delegated_at()
+}
+
+/// Starts or ends the delegation in one partition.
+pub fn set_delegated_at(
+    tx: &mut Tx<'_>,
+    incoming: &ProducerBatch,
+    delegated_at: Option<i64>,
+) -> Result<(), WriteError> {
+    let ProducerBatch { topic, part, producer, .. } = *incoming;
+    tx.tollgate_producers().update(topic, part, producer, |row| row.set_delegated_at(delegated_at)).map(drop)
 }
 
 fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {

@@ -9,20 +9,23 @@ use super::{
 };
 use crate::{
     call::Target,
-    ingest_batch::{IngestCall, IngestReader, IngestRecord},
+    ingest_batch::{IngestCall, IngestHeader, IngestReader, IngestRecord},
     partition::{
         CallOutcome,
-        ingest::{DeadLetter, write_reply},
+        ingest::{DeadLetter, producer_batch, write_reply},
     },
     prefetch::{Prefetcher, UpcomingCall},
     submission,
 };
 use tollgate_procedures::{
-    Abort,
+    Abort, PartitionSet,
     builtin::producers::{self, Admission, NO_OFFSET},
     transaction::Decision,
 };
 use tollgate_storage::WriteError;
+
+/// The time after which a delegation is renewed in all partitions, whose rows would otherwise expire.
+const DELEGATION_US: i64 = 600_000_000;
 
 impl Job {
     /// Runs the records of an ingest batch in order, and appends the response frame to the replies.
@@ -38,10 +41,14 @@ impl Job {
         let owners = if is_multi { &scope.ids[..] } else { &home[..] };
         let position = |partition| scope.set.position(partition).expect("the batch locks its shares");
         let share_of = |partition| if is_multi { position(partition) } else { 0 };
-        debug_assert!(!is_multi || header.producer < 0 || self.is_all(scope), "a sequence would have a gap");
+        let is_delegated = self.resolve_delegation(request, &header)?;
 
         // Check every share before running any record, because one rejection applies to the whole batch.
-        let mut shares: Vec<_> = owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect();
+        let mut shares: Vec<_> = if is_delegated {
+            vec![self.partition(header.home).admit(&header, now_us); owners.len()]
+        } else {
+            owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect()
+        };
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
             write_reply(&mut self.replies.bytes, call, rejection);
@@ -77,11 +84,68 @@ impl Job {
         check_effect_bytes(self.effect_bytes(scope))?;
         for ((id, share), letters) in owners.iter().zip(&mut shares).zip(&letters) {
             if let (Admission::New, base_offset) = share {
-                *base_offset = self.partition(*id).finish_share(&header, letters, now_us)?;
+                *base_offset = self.partition(*id).finish_share(&header, letters, is_delegated, now_us)?;
             }
         }
 
+        if is_multi && !is_delegated {
+            self.delegate(request, &header)?;
+        }
+
         write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)]);
+        Ok(())
+    }
+
+    /// Returns whether the home partition alone tracks the producer for this batch. If not, ensures that the
+    /// partitions in scope have current states, which may take a restart with all partitions.
+    fn resolve_delegation(
+        &mut self,
+        request: &Request<'_>,
+        header: &IngestHeader<'_>,
+    ) -> Result<bool, Rollback> {
+        let Some(batch) = &producer_batch(header) else { return Ok(false) };
+        let Request { call, scope, now_us, .. } = *request;
+        let mut delegated_at = |id| producers::delegated_at(&self.partition(id).system_tx(now_us), batch);
+
+        match call.target {
+            Target::All if delegated_at(header.home).is_some_and(|at_us| now_us - at_us < DELEGATION_US) => {
+                return Ok(true);
+            }
+            Target::Partition(id) if delegated_at(id).is_none() => return Ok(false),
+            _ if !self.is_all(scope) => {
+                return Err(Rollback::Restart(Restart::With(PartitionSet::all(self.ring.partitions()))));
+            }
+            _ => {}
+        }
+
+        let state = producers::state(&self.partition(header.home).system_tx(now_us), batch);
+        for &id in &scope.ids {
+            let tx = &mut self.partition(id).system_tx(now_us);
+            match producers::delegated_at(tx, batch) {
+                None => Ok(()),
+                Some(_) if id == header.home => producers::set_delegated_at(tx, batch, None),
+                Some(_) => producers::set_state(tx, batch, state.as_ref()),
+            }
+            .map_err(Abort::from)?;
+        }
+
+        Ok(false)
+    }
+
+    /// Delegates the producer's state to the home partition if all partitions agree on it.
+    fn delegate(&mut self, request: &Request<'_>, header: &IngestHeader<'_>) -> Result<(), Abort> {
+        let Some(batch) = &producer_batch(header) else { return Ok(()) };
+        let Request { scope, now_us, .. } = *request;
+        debug_assert!(self.is_all(scope), "a partition would miss the batch");
+
+        let mut state = |id| producers::state(&self.partition(id).system_tx(now_us), batch);
+        let expected = state(header.home);
+        if scope.ids.iter().all(|id| state(*id) == expected) {
+            for &id in &scope.ids {
+                producers::set_delegated_at(&mut self.partition(id).system_tx(now_us), batch, Some(now_us))?;
+            }
+        }
+
         Ok(())
     }
 

@@ -68,17 +68,22 @@ pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offse
 }
 
 /// Returns the batch's sequence information, or `None` if the producer is not idempotent.
-fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
+pub(crate) fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
     let IngestHeader { topic, part, producer, epoch, sequence, count, routing, .. } = *header;
     (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count, routing })
 }
 
 impl Partition {
+    /// Returns a transaction on the system tables.
+    pub(crate) fn system_tx(&mut self, now_us: i64) -> Tx<'_> {
+        let timestamp_us = self.next_timestamp_us(now_us);
+        Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0)
+    }
+
     /// Checks the producer's epoch and sequence for this partition's share of a batch. For a duplicate, also
     /// returns the original base offset.
     pub(crate) fn admit(&mut self, header: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
-        let timestamp_us = self.next_timestamp_us(now_us);
-        let tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
+        let tx = self.system_tx(now_us);
         producer_batch(header).map_or((Admission::New, NO_OFFSET), |batch| producers::admit(&tx, &batch))
     }
 
@@ -88,24 +93,25 @@ impl Partition {
         &mut self,
         header: &IngestHeader<'_>,
         letters: &[DeadLetter<'_>],
+        is_delegated: bool,
         now_us: i64,
     ) -> Result<i64, Abort> {
-        let timestamp_us = self.next_timestamp_us(now_us);
+        let id = self.id;
         let log = (header.topic, header.part);
-        let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
+        let mut tx = self.system_tx(now_us);
         let mut base_offset = NO_OFFSET;
 
         // The records ran as calls and are not stored, but the producer still expects offsets for them.
-        if header.home == self.id {
+        if header.home == id {
             base_offset = logs::advance(&mut tx, log, header.count, 0)?;
             logs::discard_records(&mut tx, log)?;
         }
-        if let Some(batch) = producer_batch(header) {
+        if let Some(batch) = producer_batch(header).filter(|_| header.home == id || !is_delegated) {
             producers::record(&mut tx, &batch, base_offset)?;
         }
 
         if let Some(dead_letters) = header.dead_letters {
-            write_dead_letters(&mut tx, header, (dead_letters, i32::from(self.id)), letters)?;
+            write_dead_letters(&mut tx, header, (dead_letters, i32::from(id)), letters)?;
         }
 
         Ok(base_offset)
