@@ -44,5 +44,5 @@ fn prepared_statements_follow_their_values_schema_and_session() {
     }
 
     client.query("DROP TABLE memos");
-    assert_like(&client.run_prepared(&[Some("3")]), "2; E 42P01: …; Z I");
+    assert_like(&client.run_prepared(&[Some("3")]), "2; E 42P01…; Z I");
 }
