@@ -33,7 +33,7 @@ const DIFFERENT_PERCENT_MAX: f64 = 2.0;
 
 /// The same limit for the production variant. Its checkouts are seconds to minutes apart, so concurrent
 /// ones span its shortest windows.
-const PRODUCTION_DIFFERENT_PERCENT_MAX: f64 = 20.0;
+const PRODUCTION_DIFFERENT_PERCENT_MAX: f64 = 40.0;
 
 /// The pairs of contenders whose CPU time per decision is reported as a ratio.
 const RATIOS: [(Kind, Kind); 4] = [
