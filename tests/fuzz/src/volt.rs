@@ -478,7 +478,8 @@ fn invoke(registered: &RegisteredProcedure, params: &[u8], stores: &mut [Store; 
     let now_us = 1_700_000_000_000_000;
     match &registered.procedure.code {
         Code::Single(code) => {
-            code(&mut Tx::new(&mut stores[0], &registered.tables, now_us, 1), params, &mut results)
+            let tx = Tx::new(&mut stores[0], &registered.tables, now_us, 1);
+            code(&mut tx.with_policies(&registered.callees), params, &mut results)
         }
         Code::Multi(code) => {
             let mut tx = MultiTx::new(stores.iter_mut().collect(), ring(), &registered.tables, now_us, 1);
