@@ -314,7 +314,7 @@ mod tests {
 
     fn scenario(variant: &str) -> Scenario {
         let line =
-            format!("bench checkout --variant {variant} --history 10000 --verify 2500 --checkouts 1000");
+            format!("bench checkout --variant {variant} --history 10000 --verify 6000 --checkouts 1000");
         let Command::Checkout(args) = Cli::parse_from(line.split(' ')).command else { unreachable!() };
         Scenario::new(&args)
     }

@@ -146,8 +146,8 @@ pub(super) struct Submitted<'e> {
 
 /// Decides an event, without adding it to the policy's statistics.
 ///
-/// `respond` receives the decision by reference, because it is costly to move. It also receives the indexes of
-/// the matched rules, or `None` if the event is a retry. Every write has succeeded by then.
+/// `respond` receives the decision by reference, because it is costly to move. It also receives the
+/// indexes of the matched rules, or `None` if the event is a retry. Every write has succeeded by then.
 #[inline]
 pub(super) fn decide<'p, T>(
     policy: &'p Policy,
