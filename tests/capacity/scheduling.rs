@@ -335,9 +335,9 @@ fn only_the_first_batch_of_an_idempotent_producer_locks_all_partitions() {
     assert_eq!(harness.settle(), (1, vec![]));
     assert_eq!(harness.engine.counters.restarts, 1);
 
-    // The second of these is a retry.
-    for _ in 0..2 {
-        harness.produce_at("Step", 0, 1, 1, &[[key(1), key(2), 1]]);
+    // The second batch repeats the sequence number. Its record differs, so that it would add rows if it ran.
+    for (id, other) in [(key(1), key(2)), (key(2), key(1))] {
+        harness.produce_at("Step", 0, 1, 1, &[[id, other, 0]]);
         let mut job = harness.start();
         assert_eq!(harness.unlocked(), [3, 4, 5, 6, 7]);
 

@@ -5,6 +5,7 @@ use crate::support::{
     Server, Settings, http, line, postgres::assert_like, postgres_client::PostgresClient, wait,
 };
 use serde_json::json;
+use tollgate_schema::value::Value;
 
 const SCHEMA: &str = "
     CREATE TABLE plain (k int PRIMARY KEY, email text);
@@ -137,8 +138,15 @@ fn searches_and_list_changes_count_toward_the_share_of_their_user() {
     let server = Server::with(&Settings { shell, packs, ..Settings::default() });
     line::load(&server);
 
-    let taps = "INSERT INTO card_events SELECT n + 1, now(), 4, 1, 0, 0 FROM generate_series(1, 900) n";
-    server.http_sql(taps).json();
+    // These taps are in February 2026, long after those of the honest client.
+    let mut connection = server.connect();
+    line::new_card(&mut connection, 2, 1_000_000);
+    for number in 0..900 {
+        let at_ms = Value::BigInt(1_770_000_000_000 + number * 600_000);
+        let tap = [Value::Integer(2), at_ms, Value::Integer(4), Value::TinyInt(1), Value::Integer(0)];
+        line::succeed(&mut connection, "ValidateEntry", &tap);
+    }
+
     let honest = HonestClient::start(&server);
 
     repeat_until_deferred(&server, |_| {

@@ -124,10 +124,11 @@ fn leader_without_an_intact_successor_is_repaired() {
     for node in &mut cluster.nodes {
         node.kill();
 
-        // No member can repair partition 1.
+        // No member can repair partition 1. The small files hold totals, which recovery may need to update.
         let mut paths = data_files(node);
         paths.retain(|path| path.to_string_lossy().contains("/00000001-"));
-        fs::remove_file(paths.first().unwrap()).unwrap();
+        let largest = paths.iter().max_by_key(|path| fs::metadata(path).unwrap().len());
+        fs::remove_file(largest.unwrap()).unwrap();
     }
     for node in &mut cluster.nodes {
         node.spawn();

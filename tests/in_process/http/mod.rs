@@ -86,11 +86,11 @@ fn many(_: &mut Tx<'_>, _: i32, rows: i32) -> Result<impl FnOnce(&mut Results<'_
 /// Inserts a rate in every partition.
 fn set_rate(tx: &mut MultiTx<'_>, id: i32) -> Result<i64, Abort> {
     let now_us = tx.now_us();
-    for partition in 0..tx.partitions() {
-        let mut tx = tx.partition(partition);
+    tx.everywhere(|tx| {
         let rates = tx.tables()[1];
-        dynamic::insert(tx.store_mut(), rates, &[Value::Integer(id)], now_us)?;
-    }
+        dynamic::insert(tx.store_mut(), rates, &[Value::Integer(id)], now_us)
+    })?;
+
     Ok(tx.partitions() as i64)
 }
 
