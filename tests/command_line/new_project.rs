@@ -1,12 +1,13 @@
 //! Tests that `tollgate new` generates a valid Cargo project that depends only on Tollgate, builds without
-//! warnings and passes its own test.
+//! warnings, passes its own test and can be deployed to a cluster without an outage.
 
-use crate::support::programs::run;
+use crate::support::{Settings, cluster::Cluster, line::succeed, programs::run};
 use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
+use tollgate_schema::value::Value;
 
 /// Running `cargo test` in the new project would rebuild Tollgate, which takes minutes. Instead, this test
 /// reads the Cargo metadata and invokes rustc against the library that is already built.
@@ -36,16 +37,75 @@ fn generated_project_builds_and_passes_its_test() {
         serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
     let target = |member: &str| metadata["packages"][0]["targets"][0][member].as_str().unwrap();
 
-    let libraries = std::env::current_exe().unwrap().with_file_name("");
     let tests = project.join("tests");
-    let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
-    rustc
-        .args(["--test", "-Dwarnings", "--edition", target("edition"), target("src_path"), "-o"])
-        .arg(&tests);
-    rustc.arg(format!("--extern=tollgate={}", newest_library(&libraries).display()));
-    run(rustc.arg(format!("-Ldependency={}", libraries.display())).env("CARGO_MANIFEST_DIR", &project));
+    let arguments = ["--test", "-Dwarnings", "--edition", target("edition"), target("src_path"), "-o"];
+    run(rustc(&project).args(arguments).arg(&tests));
     let printed = run(&mut Command::new(tests));
     assert!(printed.contains("test tests::a_voucher_is_spent_once ... ok"), "{printed}");
+}
+
+#[test]
+#[ignore = "builds three servers; run by `cargo xtask nightly`"]
+fn project_is_rolled_out_and_back_on_three_nodes() {
+    const CODE: &str = "code    VARCHAR(20) NOT NULL,";
+    const BALANCE: &str = "balance DECIMAL     NOT NULL,";
+
+    let project = tempfile::tempdir().unwrap();
+    let build = |name: &str, text: &str| {
+        let source = project.path().join(name).with_extension("rs");
+        let program = source.with_extension("");
+        fs::write(&source, text).unwrap();
+
+        let arguments = ["--edition=2024", "-Cstrip=debuginfo", "-o"];
+        run(rustc(project.path()).args(arguments).arg(&program).arg(source));
+        program
+    };
+
+    // The second build moves the balance within the row, and deducts twice the amount.
+    let text = include_str!("../../examples/own_procedure.rs");
+    let first = build("first", text);
+    let extended = text.replace(BALANCE, &format!("uses BIGINT DEFAULT 0 NOT NULL, {BALANCE}"));
+    let second = build("second", &extended.replace("balance - amount", "balance - amount - amount"));
+    let swapped = text.replacen(CODE, "", 1).replace(BALANCE, &format!("{BALANCE} {CODE}"));
+    let reordered = build("reordered", &swapped);
+
+    let mut cluster = Cluster::start(&Settings { program: first.clone(), ..Settings::default() });
+    let mut balance = 1_000;
+    succeed(&mut cluster.nodes[0].connect(), "VOUCHERS.insert", &["A".into(), Value::BigInt(balance)]);
+
+    for (program, deduction) in [(&second, 2), (&first, 1)] {
+        let leader = cluster.leader();
+        for index in [1, 2, 0].map(|offset| (leader + offset) % 3) {
+            cluster.nodes[index].stop();
+            cluster.nodes[index].program.clone_from(program);
+            cluster.nodes[index].restart();
+            cluster.leader();
+        }
+
+        for node in &cluster.nodes {
+            balance -= deduction;
+            let left = succeed(&mut node.connect(), "Redeem", &["A".into(), Value::BigInt(1)]).unwrap();
+            assert_eq!(left.to_string().parse(), Ok(balance as f64));
+        }
+    }
+
+    // A build that could never lead must fail at the first node.
+    let follower = (cluster.leader() + 1) % 3;
+    let follower = &mut cluster.nodes[follower];
+    follower.stop();
+    follower.program = reordered;
+    follower.spawn();
+    assert!(!follower.wait_for_exit().success());
+    assert!(follower.log().contains("the column order of VOUCHERS changed"), "{}", follower.log());
+}
+
+/// Returns a compiler command that links against the Tollgate library of this test run.
+fn rustc(project: &Path) -> Command {
+    let libraries = std::env::current_exe().unwrap().with_file_name("");
+    let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
+    rustc.arg(format!("--extern=tollgate={}", newest_library(&libraries).display()));
+    rustc.arg(format!("-Ldependency={}", libraries.display())).env("CARGO_MANIFEST_DIR", project);
+    rustc
 }
 
 /// Returns the most recently built Tollgate library, since older ones may be stale.

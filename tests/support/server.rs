@@ -71,7 +71,7 @@ impl Settings {
 
 /// A server process, which is killed when dropped.
 pub(crate) struct Server {
-    program: PathBuf,
+    pub(crate) program: PathBuf,
     shell: &'static str,
     pub(crate) arguments: Vec<String>,
     directory: TempDir,

@@ -7,7 +7,7 @@ use super::{
     components::{Core, Services},
     contexts, token_key,
 };
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use parking_lot::Mutex;
 use std::{
     pin::pin,
@@ -22,10 +22,12 @@ use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
 use tollgate_export::{Exports, SourceNode};
 use tollgate_node::{
+    calls::schema_change::breaking_changes,
     runtime::{replication::Leadership, thread::guarded},
     security::Security,
 };
 use tollgate_registry::schema_change::{CONFIGURED_AT_START, SchemaChange};
+use tollgate_rules::CompiledCatalog;
 use tollgate_services::schema_registry::Schemas;
 use tollgate_storage::Store;
 use tollgate_sys::clock;
@@ -58,13 +60,26 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
         return Ok(());
     }
 
-    let change = SchemaChange::by_schemas(&core.router.registry(), store, timestamp_us, clock::wall_us());
-    let checked = match change.context(INCOMPATIBLE_SCHEMAS)? {
-        Some(change) => tollgate_export::check(&core.config.export, change.after()),
-        None => tollgate_export::check(&core.config.export, store.catalog()),
-    };
+    let registry = core.router.registry();
+    let change = SchemaChange::by_schemas(&registry, store, timestamp_us, clock::wall_us())
+        .context(INCOMPATIBLE_SCHEMAS)?;
 
-    checked.map_err(|error| {
+    // As the leader, this node would have to exit: its procedures need a change that it must refuse. After a
+    // rolling restart, so would every other node.
+    let stored = CompiledCatalog::from(store.catalog().clone());
+    if let Some(change) = &change
+        && !core.config.allow_breaking_changes
+        && registry.check(&stored).is_err()
+        && let Some(changes) = breaking_changes(store.catalog(), &stored.policies(), &[], change)
+    {
+        bail!(
+            "{INCOMPATIBLE_SCHEMAS}: {changes}\n\
+             If you intend this, start every node once with TOLLGATE_ALLOW_BREAKING_CHANGES=true"
+        );
+    }
+
+    let catalog = change.as_ref().map_or(store.catalog(), |change| change.after());
+    tollgate_export::check(&core.config.export, catalog).map_err(|error| {
         anyhow!(
             "{error:#}; if the schema changed while this node was down, start it with its previous file \
              until it has caught up"

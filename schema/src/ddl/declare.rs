@@ -104,7 +104,11 @@ pub fn declare_except(
                 {
                     keep_alterations(present, (earlier, table), new);
                 }
+
                 merge(&mut slots[index], statements);
+                if let [Statement::CreateTable(merged), ..] = &mut slots[index][..] {
+                    keep_column_order(merged, &catalog.tables[index], table);
+                }
             }
             Some(index) => slots[index] = statements,
         }
@@ -269,6 +273,15 @@ fn keep_alterations(
     }
 }
 
+/// Restores the stored column order if the declaration only omits columns. An earlier build of a server can
+/// then take over a table without redirecting values that clients pass by position.
+fn keep_column_order(merged: &mut CreateTable, stored: &TableDef, declared: &TableDef) {
+    let positions = declared.columns.iter().map(|column| stored.column(&column.name));
+    if positions.clone().all(|position| position.is_some()) && positions.is_sorted() {
+        merged.columns.sort_by_key(|column| stored.column(&column.name.text));
+    }
+}
+
 /// Replaces a table's statements with `declared`, then appends the existing columns, keys and indexes that
 /// `declared` does not include.
 fn merge(present: &mut Vec<Statement>, declared: Vec<Statement>) {
@@ -383,6 +396,20 @@ mod tests {
         assert!(back.is_some_and(|moved| moved.ends_with("D keeps its values and is now column 4")));
         assert_eq!(moved_columns(&declared, &data).count(), 0, "appending a column moves no others");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
+    }
+
+    #[test]
+    fn earlier_declaration_keeps_the_column_order_and_restores_its_row_layout() {
+        let earlier = catalog("CREATE TABLE t (a INT NOT NULL, c BIGINT NOT NULL);");
+        let later = catalog("CREATE TABLE t (a INT NOT NULL, b INT NOT NULL, c BIGINT NOT NULL);");
+
+        let reverted = declare(&later, &earlier, &declarations(&later)).unwrap();
+        let table = reverted.table(0);
+        assert_eq!(Vec::from_iter(table.columns.iter().map(|column| &column.name)), ["A", "B", "C"]);
+        assert_eq!([table.layout.slots[0], table.layout.slots[2]], earlier.table(0).layout.slots[..]);
+        assert_eq!(breaking_changes(&later, &reverted).count(), 0);
+
+        assert_eq!(declare(&reverted, &later, &declarations(&earlier)).unwrap().tables, later.tables);
     }
 
     #[test]
