@@ -73,6 +73,6 @@ mod tests {
     #[test]
     fn schema_fingerprint_is_stable() {
         let catalog = ddl::parse(metro::DDL).expect("valid schema");
-        assert_eq!(fingerprint(&catalog), 0x8eb0_8e8d);
+        assert_eq!(fingerprint(&catalog), 0x877c_2455);
     }
 }

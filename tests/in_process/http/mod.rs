@@ -30,7 +30,10 @@ use tollgate_procedures::{
 use tollgate_registry::Registry;
 use tollgate_rules::bundled::PAYMENTS;
 use tollgate_schema::{codec::TableHeader, types::Type, value::Value};
-use tollgate_storage::{dynamic, typed::Access};
+use tollgate_storage::{
+    dynamic::{self, DynamicError},
+    typed::Access,
+};
 
 const DDL: &str = "
     CREATE TABLE accounts (id INTEGER NOT NULL, name VARCHAR(20), balance BIGINT DEFAULT 0 NOT NULL, PRIMARY KEY (id));
@@ -88,7 +91,10 @@ fn set_rate(tx: &mut MultiTx<'_>, id: i32) -> Result<i64, Abort> {
     let now_us = tx.now_us();
     tx.everywhere(|tx| {
         let rates = tx.tables()[1];
-        dynamic::insert(tx.store_mut(), rates, &[Value::Integer(id)], now_us)
+        dynamic::insert(tx.store_mut(), rates, &[Value::Integer(id)], now_us).map_err(|error| match error {
+            DynamicError::Write(error) => error,
+            other => panic!("{other}"),
+        })
     })?;
 
     Ok(tx.partitions() as i64)
