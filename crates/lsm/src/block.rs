@@ -8,7 +8,10 @@ use std::{cell::RefCell, io};
 use tollgate_storage::tier::{Change, TIME_BYTES, encode_time, time_of_key};
 use zstd::bulk::{Compressor, Decompressor};
 
-const COMPRESSION_LEVEL: i32 = 3;
+/// The zstd level of a flush. Its files are usually merged soon, so speed matters more than size.
+pub(crate) const FLUSH_LEVEL: i32 = 1;
+/// The zstd level of a merge or purge.
+pub(crate) const COMPACTION_LEVEL: i32 = 3;
 /// Size of the entries below which compression gains too little for its fixed cost.
 const COMPRESSED_BYTES_MIN: usize = 2 << 10;
 /// Length of the start of a key or value that is searched for the time.
@@ -79,10 +82,6 @@ impl BlockBuilder {
         }
         Ok(())
     }
-}
-
-pub(crate) fn compressor() -> io::Result<Compressor<'static>> {
-    Compressor::new(COMPRESSION_LEVEL)
 }
 
 /// Returns the uncompressed size of an entry.

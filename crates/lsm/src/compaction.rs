@@ -5,6 +5,7 @@
 
 use crate::{
     Engine, TEMPORARY, Tree,
+    block::COMPACTION_LEVEL,
     cursor::{CACHED_BLOCKS, Merge},
     is_corruption,
     plan::{LAYERS_MAX, Plan, Planner},
@@ -76,7 +77,7 @@ impl Tree {
             version.runs.split_at(version.runs.iter().position(is_input).expect("a merge has inputs"));
         let mut merge =
             Merge::new(rest.iter().filter(|run| is_input(run)), &Scan::ALL, 0).expect("a run has files");
-        let mut output = Output::new(&self.engine, self.partition, &version.target.cuts)?;
+        let mut output = Output::new(&self.engine, self.partition, &version.target.cuts, COMPACTION_LEVEL)?;
 
         let next_key = loop {
             if !merge.advance()? {
@@ -180,7 +181,7 @@ impl Tree {
 
         let mut merge =
             Merge::new([&alone].into_iter().chain(newer), &scan, 0).expect("the part is selected");
-        let mut output = Output::new(&self.engine, self.partition, &[])?;
+        let mut output = Output::new(&self.engine, self.partition, &[], COMPACTION_LEVEL)?;
         while merge.advance()? {
             let entry = merge.entry();
             pacer.count(entry)?;

@@ -2,7 +2,7 @@
 
 use crate::{
     DataFiles, Tree,
-    block::Block,
+    block::{Block, FLUSH_LEVEL},
     distribution::Sampler,
     run::may_hold,
     table::Table,
@@ -146,7 +146,7 @@ impl Tree {
         let cuts = sampler.into_distribution().outlier_cuts(self.engine.sizes.negligible_bytes());
 
         let mut pacer = Pacer::start(throttle)?;
-        let mut output = Output::new(&self.engine, self.partition, &cuts)?;
+        let mut output = Output::new(&self.engine, self.partition, &cuts, FLUSH_LEVEL)?;
         for change in batch.iter() {
             pacer.count(change)?;
             if change.value.is_some() || may_hold(&version.runs, change.key) {

@@ -2,7 +2,7 @@
 
 use crate::{
     Engine, TEMPORARY,
-    block::{self, BlockBuilder, raw_bytes},
+    block::{BlockBuilder, raw_bytes},
     distribution::{Sampler, Span},
     encoding::checksum,
     files::describe,
@@ -47,14 +47,19 @@ pub(crate) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(crate) fn new(engine: &'a Arc<Engine>, partition: u32, cuts: &'a [i64]) -> io::Result<Output<'a>> {
+    pub(crate) fn new(
+        engine: &'a Arc<Engine>,
+        partition: u32,
+        cuts: &'a [i64],
+        compression_level: i32,
+    ) -> io::Result<Output<'a>> {
         Ok(Output {
             engine,
             partition,
             cuts,
             writers: (0..=cuts.len()).map(|_| None).collect(),
             finished: vec![Vec::new(); cuts.len() + 1],
-            compressor: block::compressor()?,
+            compressor: Compressor::new(compression_level)?,
             bytes: 0,
             entries: 0,
         })
