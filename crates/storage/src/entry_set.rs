@@ -1,15 +1,62 @@
 //! An ordered set of variable-length index entries.
 //!
-//! Searches are slow because every comparison follows a pointer. The set can therefore also count entries by
+//! A search misses the CPU cache at each level of the tree. The set can therefore also count entries by
 //! *prefix* (the entry without a fixed-length suffix), so that one hash lookup can rule a prefix out.
 
 use crate::id_table::{IdTable, bytes_tag};
-use std::{collections::BTreeSet, ops::Deref};
+use smallvec::SmallVec;
+use std::{borrow::Borrow, cmp::Ordering, collections::BTreeSet, ops::Deref};
+
+/// The size up to which an entry is stored in its tree node. Two short strings and a timestamp fit.
+const INLINE_BYTES: usize = 40;
+
+/// An index entry, ordered like its bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry(SmallVec<[u8; INLINE_BYTES]>);
+
+impl Ord for Entry {
+    /// Compares a word at a time. Entries usually differ early, so calling `memcmp` would cost more.
+    #[inline]
+    fn cmp(&self, other: &Entry) -> Ordering {
+        let mut equal_bytes = 0;
+        for (left, right) in self.0.as_chunks().0.iter().zip(other.0.as_chunks().0) {
+            if left != right {
+                return u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right));
+            }
+            equal_bytes += size_of::<u64>();
+        }
+
+        self.0[equal_bytes..].cmp(&other.0[equal_bytes..])
+    }
+}
+
+impl PartialOrd for Entry {
+    #[inline]
+    fn partial_cmp(&self, other: &Entry) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Deref for Entry {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Borrow<[u8]> for Entry {
+    #[inline]
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 /// A set of index entries that dereferences to a `BTreeSet` for reading.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EntrySet {
-    entries: BTreeSet<Box<[u8]>>,
+    entries: BTreeSet<Entry>,
     prefixes: Option<PrefixCounts>,
 }
 
@@ -45,9 +92,9 @@ impl EntrySet {
     }
 
     /// Adds an entry unless it is already present.
-    pub(crate) fn insert(&mut self, entry: Box<[u8]>) {
-        let counted = self.prefixes.as_mut().map(|prefixes| (prefixes.tag_of(&entry), prefixes));
-        if self.entries.insert(entry)
+    pub(crate) fn insert(&mut self, entry: &[u8]) {
+        let counted = self.prefixes.as_mut().map(|prefixes| (prefixes.tag_of(entry), prefixes));
+        if self.entries.insert(Entry(SmallVec::from_slice(entry)))
             && let Some((tag, prefixes)) = counted
         {
             prefixes.add(tag, 1);
@@ -70,21 +117,21 @@ impl EntrySet {
             .is_none_or(|prefixes| prefixes.counts.find(bytes_tag(prefix), |_| true).is_some())
     }
 
-    /// Estimates memory usage: a pointer and length per entry in nodes that are two-thirds full, plus the
-    /// rounded-up entry bytes.
+    /// Estimates memory usage: nodes that are two-thirds full, plus the rounded-up bytes of long entries.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         // Procedure calls wait while memory usage is measured, so sample only the first and last entries.
         const SAMPLE: usize = 128;
 
         let sample = self.iter().take(SAMPLE).chain(self.iter().rev().take(SAMPLE));
-        let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();
+        let heap_bytes = |entry: &Entry| if entry.0.spilled() { entry.len().next_multiple_of(16) } else { 0 };
+        let bytes: usize = sample.map(|entry| size_of::<Entry>() * 3 / 2 + heap_bytes(entry)).sum();
         let counts = self.prefixes.as_ref().map_or(0, |prefixes| prefixes.counts.allocated_bytes());
         (bytes * self.len() / (2 * self.len().clamp(1, SAMPLE))) as u64 + counts
     }
 }
 
 impl Deref for EntrySet {
-    type Target = BTreeSet<Box<[u8]>>;
+    type Target = BTreeSet<Entry>;
 
     fn deref(&self) -> &Self::Target {
         &self.entries
@@ -98,12 +145,19 @@ mod tests {
 
     proptest! {
         #[test]
+        fn entries_are_ordered_like_their_bytes(shared: Vec<u8>, left: Vec<u8>, right: Vec<u8>) {
+            let [left, right] = [left, right].map(|rest| [&shared[..], &rest[..rest.len() % 20]].concat());
+            let entry = |bytes| Entry(SmallVec::from_slice(bytes));
+            prop_assert_eq!(entry(&left).cmp(&entry(&right)), left.cmp(&right));
+        }
+
+        #[test]
         fn prefix_counts_track_entries(changes: Vec<(bool, [u8; 2])>) {
             let mut set = EntrySet::with_prefixes(1);
             for (is_added, entry) in changes {
                 let entry = entry.map(|byte| byte % 3);
                 if is_added {
-                    set.insert(entry.into());
+                    set.insert(&entry);
                 } else if set.contains(&entry[..]) {
                     set.remove(&entry);
                 }

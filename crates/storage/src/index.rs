@@ -12,7 +12,7 @@
 
 use crate::{
     UniqueKey,
-    entry_set::EntrySet,
+    entry_set::{Entry, EntrySet},
     expression_key::ExpressionKey,
     history::{HistoryRows, MemoryHistory},
     key::{self, KeyColumn},
@@ -43,6 +43,8 @@ pub(crate) struct Index {
     packed: Option<Box<PackedLayout>>,
     /// The key of a unique index on expressions, used instead of `columns`.
     expressions: Option<Box<ExpressionKey>>,
+    /// A buffer for encoding a variable-length entry.
+    scratch: Vec<u8>,
 }
 
 /// The definition of an index's key.
@@ -100,6 +102,7 @@ impl Index {
                     entries: Entries::Variable(EntrySet::default()),
                     packed: None,
                     expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
+                    scratch: Vec::new(),
                 };
             }
         };
@@ -159,6 +162,7 @@ impl Index {
             entries,
             packed,
             expressions: None,
+            scratch: Vec::new(),
         }
     }
 
@@ -207,8 +211,9 @@ impl Index {
                 }
             },
             Entries::Variable(set) => {
+                let expressions = self.expressions.as_deref();
                 let entry =
-                    variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
+                    variable_entry(expressions, &self.entry_columns, self.lookup, row, id, &mut self.scratch);
                 if let Some(entry) = entry {
                     set.insert(entry);
                 }
@@ -228,10 +233,11 @@ impl Index {
                 leaves.remove(fixed_entry(&self.entry_columns, self.lookup, row, id, &mut fixed))
             }
             Entries::Variable(set) => {
+                let expressions = self.expressions.as_deref();
                 let entry =
-                    variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
+                    variable_entry(expressions, &self.entry_columns, self.lookup, row, id, &mut self.scratch);
                 if let Some(entry) = entry {
-                    set.remove(&entry);
+                    set.remove(entry);
                 }
             }
             Entries::Batch(batch) => {
@@ -281,7 +287,7 @@ impl Index {
                     set.remove(entry);
                 }
 
-                for entry in batch.inserted.drain(..) {
+                for entry in batch.inserted.iter() {
                     set.insert(entry);
                 }
             }
@@ -369,12 +375,13 @@ impl Index {
             }
             Entries::Variable(set) => {
                 let expressions = self.expressions.as_deref();
-                for mut entry in
-                    rows.filter_map(|(id, row)| variable_entry(expressions, columns, lookup, row, id))
-                {
+                for (id, row) in rows {
+                    let entry = variable_entry(expressions, columns, lookup, row, id, &mut self.scratch);
+                    let Some(entry) = entry else { continue };
+
                     // All history rows have ID 0, so rows with the same key produce identical entries. Alter
                     // the ID so that the set keeps both and `has_duplicates` finds them.
-                    if expressions.is_some() && set.contains(&entry) {
+                    if expressions.is_some() && set.contains(&*entry) {
                         *entry.last_mut().expect("an entry ends with a row ID") ^= 1;
                     }
                     set.insert(entry);
@@ -624,17 +631,28 @@ fn entry(columns: &[KeyColumn], lookup: RowLookup, row: RowRef<'_>, id: u32) -> 
     entry
 }
 
-/// Encodes an entry from `expressions` if present, or else from `columns`. Returns `None` if the index's
+/// Encodes an entry into `buffer`. An index has either `expressions` or `columns`. Returns `None` if its
 /// filter excludes the row.
-fn variable_entry(
+fn variable_entry<'b>(
     expressions: Option<&ExpressionKey>,
     columns: &[KeyColumn],
     lookup: RowLookup,
     row: RowRef<'_>,
     id: u32,
-) -> Option<Box<[u8]>> {
-    let Some(expressions) = expressions else { return Some(entry(columns, lookup, row, id).into()) };
-    expressions.key_of(row).map(|key| [&key[..], &id.to_be_bytes()].concat().into())
+    buffer: &'b mut Vec<u8>,
+) -> Option<&'b mut [u8]> {
+    buffer.clear();
+    if let Some(expressions) = expressions {
+        buffer.extend_from_slice(&expressions.key_of(row)?);
+    }
+    for column in columns {
+        key::push_column(row, *column, buffer);
+    }
+
+    if let RowLookup::ByRowId = lookup {
+        buffer.extend_from_slice(&id.to_be_bytes());
+    }
+    Some(buffer)
 }
 
 /// Returns whether `key` satisfies a lower bound. An exclusive bound also excludes keys that start with it.
@@ -659,7 +677,7 @@ pub(crate) fn is_below(key: &[u8], to: Bound<&[u8]>) -> bool {
 #[derive(Debug)]
 pub(crate) enum ReverseEntries<'a> {
     Fixed(ReverseLeaves<'a>),
-    Variable(btree_set::Range<'a, Box<[u8]>>),
+    Variable(btree_set::Range<'a, Entry>),
 }
 
 impl<'a> Iterator for ReverseEntries<'a> {
@@ -684,7 +702,7 @@ pub(crate) struct EntryRange<'a> {
 #[derive(Debug)]
 pub(crate) enum EntryIter<'a> {
     Fixed(LeavesRange<'a>),
-    Variable(btree_set::Range<'a, Box<[u8]>>),
+    Variable(btree_set::Range<'a, Entry>),
 }
 
 impl<'a> Iterator for EntryIter<'a> {
