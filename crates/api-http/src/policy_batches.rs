@@ -22,10 +22,15 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_config::limits;
-use tollgate_node::{calls::batch::CallBatch, security::Caller};
+use tollgate_engine::call::Arrival;
+use tollgate_node::{
+    calls::batch::{CallBatch, Replies},
+    security::Caller,
+};
 use tollgate_registry::registry::ProcedureId;
 use tollgate_rules::{Policy, formats::json_event::MessageError, model::Format};
 use tollgate_schema::redact;
+use tollgate_sys::clock;
 
 /// The media type of a batch and of its response.
 pub const MEDIA_TYPE: &str = "application/x-ndjson";
@@ -59,18 +64,26 @@ pub(crate) async fn decide(
     caller.check_call(&context.router.registry(), procedure)?;
     check_request(&policy, headers, body)?;
 
-    let mut batch = CallBatch::new(context.router.admit_id(procedure)?);
+    let router = &context.router;
+    let received_us = clock::stopwatch_us();
+    let procedure = router.admit_id(procedure)?;
+    let mut batch = CallBatch::new(procedure);
     let mut lines = Vec::new();
     for (number, event) in events(body) {
         let mut warning = None;
-        let queued = policies::encode_event(context, &policy, event, &mut warning)
-            .and_then(|parameters| Ok(batch.push(&context.router, number, &parameters)?));
+        let queued = policies::encode_event(context, &policy, event, &mut warning).and_then(|parameters| {
+            batch.push(number, router.target(procedure, &parameters, None)?, &parameters);
+            Ok(())
+        });
         lines.push(Line { number, warning, outcome: queued.err().map(Err) });
     }
 
-    let submission = batch.submit(&context.router, &context.latency, context.memory_pool.reservation());
+    let submission = batch.submit(router, "an HTTP client".to_string(), context.memory_pool.reservation());
     let pending = call::admitted_within(context, Duration::MAX, submission).await?;
-    for (number, outcome) in pending.outcomes().await.ok_or_else(stopped)? {
+    let Replies { outcomes, memory: _memory } = pending.replies().await.ok_or_else(stopped)?;
+    context.latency.record(&[Arrival { received_us, calls: outcomes.len() as u32 }], clock::stopwatch_us());
+
+    for (number, outcome) in outcomes {
         let position = lines.binary_search_by_key(&number, |line| line.number).expect("the line exists");
         lines[position].outcome = Some(outcome.map(Reply::from).map_err(ApiError::from));
     }

@@ -12,35 +12,32 @@
 //! `RESULTS` is encoded as in a normal response: a 2-byte table count followed by length-prefixed tables.
 
 use crate::{call_sink::CallSink, parameters};
-use bytes::Bytes;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use tollgate_config::limits;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
-    failure::FailedCall,
+    call::{Arrival, Call, ReplySink},
+    failure::FailureKind,
 };
 use tollgate_node::{
     calls::{
+        CallError,
+        batch::{CallBatch, NumberedOutcome, Replies},
         forwarded,
         volt::{self, SystemError},
     },
-    runtime::mailbox::RunOn,
     security::Caller,
 };
-use tollgate_procedures::interrupt::ReservationError;
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::{
     codec::{
         ParamReader, ParamWriter, RawParam, RowReader, TableHeader, TableReader, TableWriter,
-        frame::{self, Frame},
         response::{self, Response, Tables},
         status::Status,
     },
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
 };
-use tollgate_sys::{clock, memory_pool::Reservation};
+use tollgate_sys::{clock, offload};
 
 /// Submits each row of a batch call. The response is sent when the last row completes.
 ///
@@ -78,34 +75,39 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     };
 
     let count = rows.len();
-    memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<RowResult>()));
+    memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<NumberedOutcome>()));
     sink.metrics.call_stats.record_read(received_us, vec![(id, count as u32)]);
-    let collector = Arc::new(ReplyCollector {
-        sink: sink.clone(),
-        handle: call.handle,
-        received_us,
-        memory: Mutex::new(memory),
-        results: Mutex::new(RowResults { rows: vec![None; count], pending: count }),
-    });
-    if count == 0 {
-        collector.finish(Vec::new());
-        return;
-    }
 
+    let (batch, mut rejected) = route_rows(sink, id, &call, rows);
+    let handle = call.handle;
     let channel = sink.connection.channel.as_ref();
-    let request = channel
-        .map(|channel| forwarded::Request::new(channel, call.handle as u64, Some(volt::write_failures)));
-    let (bytes, calls) = route_rows(&collector, id, &call, rows);
-    let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
-    let bytes = Bytes::from(bytes);
-    let shortage = router.shortage();
-    let batch = Batch { sink: collector.clone(), received_us, bytes, calls, shortage };
+    let request =
+        channel.map(|channel| forwarded::Request::new(channel, handle as u64, Some(volt::write_failures)));
+    let pending = match forwarded::scope(request, batch.submit(router, sink.caller(), memory)).await {
+        Ok(pending) => pending,
+        Err(rejection) => {
+            reject((&rejection).into());
+            return;
+        }
+    };
 
-    if !handles.is_empty()
-        && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Executor)).await
-    {
-        collector.record(&[], handles.into_iter().map(|row| (row, (&rejection).into())));
-    }
+    // The connection goes on to read further calls meanwhile.
+    let sink = sink.clone();
+    tokio::spawn(async move {
+        let Some(Replies { mut outcomes, memory }) = pending.replies().await else { return };
+        for (_, outcome) in &outcomes {
+            if let Err(CallError::Failed(failure)) = outcome {
+                sink.on_rollback(id, failure.kind == FailureKind::Aborted);
+            }
+        }
+
+        outcomes.append(&mut rejected);
+        let frame = offload::if_large(memory.bytes(), async { response_frame(handle, outcomes) }).await;
+
+        let arrival = Arrival { received_us, calls: count as u32 };
+        sink.metrics.call_stats.record_replies(&[arrival], clock::stopwatch_us());
+        sink.connection.send(frame, &[Arrival::one(received_us)]);
+    });
 }
 
 /// Encodes each row of the table parameter as a parameter set. Fails if the batch is malformed or too large.
@@ -142,142 +144,65 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     table.rows().map(set).collect()
 }
 
-/// Returns the encoded parameters and the calls. Rows that cannot be routed fail immediately.
+/// Returns the calls, numbered by row, and the errors of the rows that cannot be routed.
 fn route_rows(
-    collector: &ReplyCollector,
+    sink: &CallSink,
     id: ProcedureId,
-    batch: &Invocation<'_>,
+    call: &Invocation<'_>,
     rows: Vec<Vec<u8>>,
-) -> (Vec<u8>, Vec<Call>) {
-    let router = &collector.sink.context.router;
-    let mut bytes = Vec::new();
-    let mut calls = Vec::new();
-    for (set, handle) in rows.into_iter().zip(0..) {
+) -> (CallBatch, Vec<NumberedOutcome>) {
+    let router = &sink.context.router;
+    let registry = router.registry();
+    let registered = registry.get(id);
+
+    let mut batch = CallBatch::new(id);
+    let mut rejected = Vec::new();
+    for (set, number) in rows.into_iter().zip(0..) {
         // Clearing `all_partitions` prevents `adapt` from replacing the row's partition key.
-        let invocation = Invocation { params: &set, all_partitions: false, ..*batch };
-        let registry = router.registry();
-        let registered = registry.get(id);
+        let invocation = Invocation { params: &set, all_partitions: false, ..*call };
         match parameters::adapt(router, &registered.procedure, registered.policy.as_deref(), &invocation) {
-            Err(rejection) => collector.record(&[], [(handle, (&rejection).into())]),
-            Ok((target, adapted)) => {
-                let start = bytes.len() as u32;
-                bytes.extend_from_slice(&adapted.apply(&set));
-                calls.push(Call {
-                    handle,
-                    procedure: id,
-                    target,
-                    payload_kind: PayloadKind::Parameters,
-                    parameters: start..bytes.len() as u32,
-                    idempotency_key: None,
-                });
-            }
+            Ok((target, adapted)) => batch.push(number, target, &adapted.apply(&set)),
+            Err(rejection) => rejected.push((number, Err(rejection.into()))),
         }
     }
 
-    (bytes, calls)
+    (batch, rejected)
 }
 
-/// A collector for the replies to a batch call. The handle of each call is its row number.
-struct ReplyCollector {
-    sink: Arc<CallSink>,
-    handle: i64,
-    received_us: u64,
-    memory: Mutex<Reservation>,
-    results: Mutex<RowResults>,
-}
+/// Encodes the response, with the rows in request order.
+fn response_frame(handle: i64, mut outcomes: Vec<NumberedOutcome>) -> Vec<u8> {
+    outcomes.sort_unstable_by_key(|(number, _)| *number);
+    assert!(outcomes.iter().zip(0..).all(|((number, _), row)| *number == row), "each row has one outcome");
 
-struct RowResults {
-    rows: Vec<Option<RowResult>>,
-    pending: usize,
-}
+    let header = TableHeader::new([
+        ("STATUS", Type::TinyInt),
+        ("STATUS_STRING", VARCHAR_DEFAULT),
+        ("RESULTS", Type::Varbinary { max: VALUE_BYTES_MAX }),
+    ]);
 
-/// The outcome of one row. On success, it holds the table count followed by the encoded tables.
-type RowResult = Result<Vec<u8>, SystemError>;
-
-impl RowResults {
-    fn put(&mut self, row: i64, result: RowResult) {
-        let row = usize::try_from(row).expect("the handle is a row index");
-        assert!(self.rows[row].replace(result).is_none(), "row {row} already has a result");
-        self.pending -= 1;
-    }
-}
-
-impl ReplyCollector {
-    /// Records response frames and failed rows, and sends the batch response once no row is pending.
-    fn record(&self, mut frames: &[u8], failed: impl IntoIterator<Item = (i64, SystemError)>) {
-        let mut results = self.results.lock();
-        for (row, error) in failed {
-            results.put(row, Err(error));
-        }
-
-        while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
-            frames = rest;
-            let response = Response::read(body).expect("executors produce well-formed frames");
-            let result = match response.status {
-                Status::Success => Ok([&response.tables.count.to_be_bytes(), response.tables.bytes].concat()),
-                status => {
-                    let text = response.status_text.unwrap_or_default().to_string();
-                    Err(SystemError { status, text })
-                }
+    let mut bytes = Vec::new();
+    let mut table = TableWriter::new(&mut bytes, &header);
+    for (_, outcome) in outcomes {
+        let result = outcome.map_err(SystemError::from).and_then(|reply| result_tables(&reply.frame));
+        table.row(|row| {
+            match &result {
+                Ok(tables) => row.put_i8(Status::Success.code()).put_null().put_bytes(tables),
+                Err(error) => row.put_i8(error.status.code()).put_str(&error.text).put_null(),
             };
-            results.put(response.handle, result);
-        }
-
-        if results.pending == 0 {
-            let rows = std::mem::take(&mut results.rows);
-            drop(results);
-            self.finish(rows.into_iter().map(|result| result.expect("every row has a result")).collect());
-        }
+        });
     }
+    table.finish();
 
-    fn finish(&self, results: Vec<RowResult>) {
-        let header = TableHeader::new([
-            ("STATUS", Type::TinyInt),
-            ("STATUS_STRING", VARCHAR_DEFAULT),
-            ("RESULTS", Type::Varbinary { max: VALUE_BYTES_MAX }),
-        ]);
-
-        let mut bytes = Vec::new();
-        let mut table = TableWriter::new(&mut bytes, &header);
-        for result in &results {
-            table.row(|row| {
-                match result {
-                    Ok(tables) => row.put_i8(Status::Success.code()).put_null().put_bytes(tables),
-                    Err(error) => row.put_i8(error.status.code()).put_str(&error.text).put_null(),
-                };
-            });
-        }
-
-        table.finish();
-
-        let mut frame = Vec::new();
-        response::write_success(&mut frame, self.handle, Tables { count: 1, bytes: &bytes });
-
-        let now_us = clock::stopwatch_us();
-        let calls = results.len() as u32;
-        self.sink
-            .metrics
-            .call_stats
-            .record_replies(&[Arrival { received_us: self.received_us, calls }], now_us);
-        self.sink.connection.send(frame, &[Arrival::one(self.received_us)]);
-    }
+    let mut frame = Vec::new();
+    response::write_success(&mut frame, handle, Tables { count: 1, bytes: &bytes });
+    frame
 }
 
-impl ReplySink for ReplyCollector {
-    fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
-        self.record(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
-    }
-
-    fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
-        // The reply is copied into its row, the table and the frame.
-        Ok(self.memory.lock().try_grow(4 * bytes)?)
-    }
-
-    fn caller(&self) -> String {
-        self.sink.caller()
-    }
-
-    fn on_rollback(&self, procedure: ProcedureId, aborted: bool) {
-        self.sink.on_rollback(procedure, aborted);
+/// Returns the table count and the tables of a reply. A recorded reply to a forwarded call can be a failure.
+fn result_tables(frame: &[u8]) -> Result<Vec<u8>, SystemError> {
+    let response = Response::from_frame(frame).expect("executors produce well-formed frames");
+    match response.status {
+        Status::Success => Ok([&response.tables.count.to_be_bytes(), response.tables.bytes].concat()),
+        status => Err(SystemError { status, text: response.status_text.unwrap_or_default().to_string() }),
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{
     CallError, forwarded,
-    latency::Latency,
     router::{AdmissionError, CallRouter},
     single::Reply,
 };
@@ -11,7 +10,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
+    call::{Arrival, Batch, Call, PayloadKind, ReplySink, Target},
     failure::FailedCall,
 };
 use tollgate_procedures::interrupt::ReservationError;
@@ -21,6 +20,9 @@ use tollgate_schema::codec::{
     response::Response,
 };
 use tollgate_sys::{clock, memory_pool::Reservation};
+
+/// The number of copies that a front end makes of a reply while it builds its response.
+const REPLY_COPIES: usize = 4;
 
 /// The number that the front end gave to a call, and the call's outcome.
 pub type NumberedOutcome = (u32, Result<Reply, CallError>);
@@ -42,17 +44,7 @@ impl CallBatch {
     ///
     /// `number` must be unique. It also identifies the call when a follower resubmits the request, so it must
     /// depend only on the request, and not on which other calls were valid.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the call cannot be routed. The batch is then unchanged.
-    pub fn push(
-        &mut self,
-        router: &CallRouter,
-        number: u32,
-        parameters: &[u8],
-    ) -> Result<(), AdmissionError> {
-        let target = router.target(self.procedure, parameters, None)?;
+    pub fn push(&mut self, number: u32, target: Target, parameters: &[u8]) {
         let start = self.bytes.len() as u32;
         self.bytes.extend_from_slice(parameters);
 
@@ -64,10 +56,10 @@ impl CallBatch {
             parameters: start..self.bytes.len() as u32,
             idempotency_key: None,
         });
-        Ok(())
     }
 
     /// Submits the calls, waiting only if the queue is full. Large replies are charged to `memory`.
+    /// `caller` describes the client in reports about long calls.
     ///
     /// # Errors
     ///
@@ -75,26 +67,25 @@ impl CallBatch {
     pub async fn submit(
         self,
         router: &CallRouter,
-        latency: &Arc<Latency>,
+        caller: String,
         memory: Reservation,
     ) -> Result<PendingBatch, AdmissionError> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
+
+        let (sender, receiver) = oneshot::channel();
+        let replies = Replies { outcomes: Vec::with_capacity(self.calls.len()), memory };
         if self.calls.is_empty() {
-            return Ok(PendingBatch(None));
+            let _ = sender.send(replies);
+            return Ok(PendingBatch(receiver));
         }
+
         if let Some(request) = forwarded::current() {
             request.use_handles_as_steps();
         }
 
-        let (sender, receiver) = oneshot::channel();
-        let replies = Replies { outcomes: Vec::with_capacity(self.calls.len()), memory };
-        let sink = Sink {
-            calls: self.calls.len(),
-            latency: latency.clone(),
-            waiting: Mutex::new(Some((replies, sender))),
-        };
+        let sink = Sink { calls: self.calls.len(), caller, waiting: Mutex::new(Some((replies, sender))) };
 
         let batch = Batch {
             sink: Arc::new(sink),
@@ -105,38 +96,38 @@ impl CallBatch {
         };
 
         router.submit(batch, RunOn::Executor).await?;
-        Ok(PendingBatch(Some(receiver)))
+        Ok(PendingBatch(receiver))
     }
 }
 
-/// An in-flight batch, or `None` for an empty one.
-pub struct PendingBatch(Option<oneshot::Receiver<Replies>>);
+/// An in-flight batch.
+pub struct PendingBatch(oneshot::Receiver<Replies>);
 
 impl PendingBatch {
-    /// Waits for all calls, and returns their outcomes in no particular order. Returns `None` if the node
-    /// stops first, in which case any of the calls may have committed.
-    pub async fn outcomes(self) -> Option<Vec<NumberedOutcome>> {
-        let Some(receiver) = self.0 else { return Some(Vec::new()) };
-        Some(receiver.await.ok()?.outcomes)
+    /// Waits for all calls. Returns `None` if the node stops first, in which case any of the calls may have
+    /// committed.
+    pub async fn replies(self) -> Option<Replies> {
+        self.0.await.ok()
     }
 }
 
-struct Replies {
-    outcomes: Vec<NumberedOutcome>,
-    memory: Reservation,
+/// The replies to a batch.
+pub struct Replies {
+    /// The outcome of each call, in no particular order.
+    pub outcomes: Vec<NumberedOutcome>,
+    /// The memory that is reserved for the replies. Hold it until the response is built.
+    pub memory: Reservation,
 }
 
 /// A sink that collects the replies, and sends them to [`PendingBatch`] once they are complete.
 struct Sink {
     calls: usize,
-    latency: Arc<Latency>,
+    caller: String,
     waiting: Mutex<Option<(Replies, oneshot::Sender<Replies>)>>,
 }
 
 impl ReplySink for Sink {
-    fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
-        self.latency.record(arrivals, clock::stopwatch_us());
-
+    fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _: &[Arrival]) {
         let mut waiting = self.waiting.lock();
         let Some((Replies { outcomes, .. }, _)) = &mut *waiting else { return };
 
@@ -163,6 +154,10 @@ impl ReplySink for Sink {
     fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
         let mut waiting = self.waiting.lock();
         let Some((replies, _)) = &mut *waiting else { return Ok(()) };
-        Ok(replies.memory.try_grow(bytes)?)
+        Ok(replies.memory.try_grow(REPLY_COPIES * bytes)?)
+    }
+
+    fn caller(&self) -> String {
+        self.caller.clone()
     }
 }

@@ -49,7 +49,7 @@ impl Request {
             channel: channel.clone(),
             id,
             write_failure,
-            has_handles_as_steps: AtomicBool::new(write_failure.is_some()),
+            has_handles_as_steps: AtomicBool::new(false),
             calls: AtomicU64::new(0),
             has_committed: !committed.is_empty(),
             unclaimed: Mutex::new(committed),
