@@ -63,12 +63,15 @@ fn measure(suite: &Suite, args: &SuiteArgs) -> Result<Results> {
     let program = std::env::current_exe()?;
     let mut results = Results { environment: environment(&program)?, ..Results::default() };
     if let Some(name) = &args.only {
-        let mut commands = suite.benchmark.iter().map(|benchmark| &benchmark.command);
-        let command = commands.find(|command| command.split(' ').next() == Some(name));
-        let command = command.with_context(|| format!("suite.toml has no benchmark named {name}"))?;
+        let commands = suite.benchmark.iter().map(|benchmark| &benchmark.command);
+        let selected = Vec::from_iter(commands.filter(|command| command.split(' ').next() == Some(name)));
+        ensure!(!selected.is_empty(), "suite.toml has no benchmark named {name}");
+
         let environment = std::mem::replace(&mut results, load()?).environment;
-        results.samples.remove(command);
-        results.separate.insert(command.clone(), environment);
+        for command in selected {
+            results.samples.remove(command);
+            results.separate.insert(command.clone(), environment.clone());
+        }
     } else if args.resume {
         let saved = load()?;
         ensure!(
