@@ -54,10 +54,7 @@ pub trait Callee: Send + Sync {
         tx: AnyTx<'_, '_>,
         event: EventRef<'_>,
         refusal: Option<&'static str>,
-    ) -> Result<(PolicyDecision<'p>, Uncounted<'p>), Abort>;
-
-    /// Adds a decision to the policy's in-memory statistics.
-    fn count(&self, decision: &Uncounted<'_>);
+    ) -> Result<PolicyDecision<'p>, Abort>;
 }
 
 /// A policy that a compiled procedure has declared with [`Procedure::calling`](crate::Procedure::calling).
@@ -131,43 +128,15 @@ pub struct PolicyDecision<'p> {
     pub response: Vec<Value>,
 }
 
-/// A decision that enters the statistics once the calling procedure has succeeded.
-pub struct Uncounted<'p> {
-    pub callee: &'p dyn Callee,
-    pub outcome: Outcome,
-    pub now_us: i64,
-    /// The indexes of the rules that matched.
-    pub hits: Vec<u16>,
-    /// The key of the policy's first entity, if any rule matched.
-    pub customer: Option<Value>,
-}
-
-/// The policies that a transaction can call, and the decisions that it has made.
-#[derive(Default)]
-pub(crate) struct PolicyCalls<'a> {
-    pub(crate) policies: &'a [CalledPolicy],
-    uncounted: Vec<Uncounted<'a>>,
-}
-
-impl<'a> PolicyCalls<'a> {
-    #[inline]
-    fn find(&self, name: &str) -> Result<&'a dyn Callee, Abort> {
-        match self.policies.iter().find(|policy| policy.name == name) {
-            Some(CalledPolicy { callee: Some(callee), .. }) => Ok(&**callee),
-            Some(_) => Err(Abort::user(format!("policy {name} is not deployed; deploy its pack"))),
-            None => Err(Abort::Internal(format!(
-                "cannot call policy {name} here; declare it with Procedure::calling, and call it on the \
-                 procedure's own transaction"
-            ))),
-        }
-    }
-
-    /// Updates the statistics. Call this when the procedure has succeeded.
-    #[inline]
-    pub(crate) fn count(&self) {
-        for decision in &self.uncounted {
-            decision.callee.count(decision);
-        }
+#[inline]
+fn find<'a>(policies: &'a [CalledPolicy], name: &str) -> Result<&'a dyn Callee, Abort> {
+    match policies.iter().find(|policy| policy.name == name) {
+        Some(CalledPolicy { callee: Some(callee), .. }) => Ok(&**callee),
+        Some(_) => Err(Abort::user(format!("policy {name} is not deployed; deploy its pack"))),
+        None => Err(Abort::Internal(format!(
+            "cannot call policy {name} here; declare it with Procedure::calling, and call it on the \
+             procedure's own transaction"
+        ))),
     }
 }
 
@@ -212,17 +181,16 @@ macro_rules! policy_calls {
                 event: impl ToEvent,
                 refusal: Option<&'static str>,
             ) -> Result<PolicyDecision<'a>, Abort> {
-                let callee = self.calls.find(policy)?;
-                let (decision, uncounted) = event.with_event(self.tables, self.now_us(), |event| {
+                let callee = find(self.policies, policy)?;
+                let decision = event.with_event(self.tables, self.now_us(), |event| {
                     callee.call($variant(self), event, refusal)
                 })?;
 
                 // The hit mask is reported under rule names only if they all belong to one policy.
-                if self.calls.policies.len() > 1 {
+                if self.policies.len() > 1 {
                     self.decision.hits = 0;
                 }
 
-                self.calls.uncounted.push(uncounted);
                 Ok(decision)
             }
         }

@@ -27,6 +27,7 @@ pub mod plpgsql;
 pub mod procedure;
 pub mod results;
 pub mod sql;
+pub mod statistics;
 pub mod system_call;
 pub mod tasks;
 mod tokens;

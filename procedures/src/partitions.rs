@@ -3,7 +3,8 @@
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use std::hash::{BuildHasher, Hash};
-use tollgate_schema::{ring::Ring, value::Value};
+use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
+use tollgate_storage::KeyTag;
 
 /// A set of partition numbers below 256.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +24,7 @@ impl PartitionSet {
     }
 
     /// Returns the partitions `0..count`.
+    #[inline]
     pub fn all(count: u16) -> PartitionSet {
         let low_bits = |count: u16| !u128::MAX.unbounded_shl(count.into());
         PartitionSet(low_bits(count), low_bits(count.saturating_sub(128)))
@@ -71,7 +73,10 @@ impl PartitionSet {
     /// Returns the position of `partition` in [`PartitionSet::iter`], or `None` if it is not a member.
     #[inline]
     pub fn position(self, partition: u16) -> Option<usize> {
-        self.contains(partition).then(|| self.len() - self.difference(PartitionSet::all(partition)).len())
+        self.contains(partition).then(|| {
+            let below = PartitionSet::all(partition);
+            PartitionSet(self.0 & below.0, self.1 & below.1).len()
+        })
     }
 
     /// Returns the members in ascending order.
@@ -106,26 +111,36 @@ pub struct Footprint {
 }
 
 /// The results of routing the event of a decision, which its transaction does not have to compute again.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RoutedEvent {
     /// The partition that stores the event.
     pub home: u16,
     /// The hash of the event's ID.
     pub decision_id: Option<[u8; 16]>,
+    /// The rows to prefetch into the CPU cache before the transaction runs.
+    pub lookups: SmallVec<[Lookup; 6]>,
+}
+
+/// A key that a transaction will look up.
+#[derive(Clone, Copy, Debug)]
+pub struct Lookup {
+    pub partition: u16,
+    pub table: TableId,
+    pub key: KeyTag,
 }
 
 impl Footprint {
-    /// Adds a partitioning key. Ignores NULL and other values that have no partition.
-    pub fn add(&mut self, ring: &Ring, key: &Value) {
+    /// Adds a partitioning key, and returns its partition. Ignores NULL and other values that have none.
+    pub fn add(&mut self, ring: &Ring, key: &Value) -> Option<u16> {
+        let partition = ring.partition_of_value(key)?;
         match key {
-            Value::TinyInt(key) => self.add_integer(ring, (*key).into()),
-            Value::SmallInt(key) => self.add_integer(ring, (*key).into()),
-            Value::Integer(key) => self.add_integer(ring, (*key).into()),
-            Value::BigInt(key) => self.add_integer(ring, *key),
-            Value::Varchar(key) => self.add_bytes(ring, key.as_bytes()),
-            Value::Varbinary(key) => self.add_bytes(ring, key),
-            _ => {}
+            Value::Varchar(key) => self.add_in(partition, key.as_bytes()),
+            Value::Varbinary(key) => self.add_in(partition, &key[..]),
+            Value::Timestamp(_) => return None,
+            key => self.add_in(partition, key.as_integer()?),
         }
+
+        Some(partition)
     }
 
     pub fn add_integer(&mut self, ring: &Ring, key: i64) {

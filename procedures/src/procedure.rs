@@ -404,7 +404,6 @@ macro_rules! handlers {
             let $arg: $arg = arguments.take()?;)*
             arguments.reader.finish().map_err(ParameterError::from)?;
             $self(tx, $($arg),*)?.to_results(results);
-            tx.calls.count();
             Ok(())
         })
     };

@@ -2,9 +2,10 @@
 
 use crate::{
     abort::Abort,
-    callee::{CalledPolicy, PolicyCalls},
+    callee::CalledPolicy,
     interrupt::{Checkpoint, Interrupt, NEVER},
     partitions::{PartitionSet, restart_with},
+    statistics::PendingStatistics,
 };
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 use tollgate_storage::{Store, WriteError, replicated, typed::Access};
@@ -70,7 +71,8 @@ pub struct Tx<'a> {
     interrupt: &'a Interrupt,
     /// The number that identifies this transaction to `interrupt`.
     number: u64,
-    pub(crate) calls: PolicyCalls<'a>,
+    pub(crate) policies: &'a [CalledPolicy],
+    statistics: Option<&'a mut PendingStatistics>,
 }
 
 impl<'a> Tx<'a> {
@@ -78,6 +80,7 @@ impl<'a> Tx<'a> {
     ///
     /// `tables` holds the store's ID for each table of the procedure's schema. `now_us` must be strictly
     /// increasing within a partition. `seed` initializes [`Tx::random`].
+    #[inline]
     pub fn new(store: &'a mut Store, tables: &'a [TableId], now_us: i64, seed: u64) -> Tx<'a> {
         let decision = Decision::default();
         let interrupt = &NEVER;
@@ -91,7 +94,8 @@ impl<'a> Tx<'a> {
             decision_id: None,
             interrupt,
             number,
-            calls: PolicyCalls::default(),
+            policies: &[],
+            statistics: None,
         }
     }
 
@@ -108,9 +112,14 @@ impl<'a> Tx<'a> {
         Tx { interrupt, number, ..self }
     }
 
+    /// Collects the transaction's decisions in `statistics`. Otherwise, they are not counted.
+    pub fn counting_in(self, statistics: &'a mut PendingStatistics) -> Tx<'a> {
+        Tx { statistics: Some(statistics), ..self }
+    }
+
     /// Attaches the policies that the procedure can call.
     pub fn with_policies(mut self, policies: &'a [CalledPolicy]) -> Tx<'a> {
-        self.calls.policies = policies;
+        self.policies = policies;
         self
     }
 
@@ -194,7 +203,8 @@ pub struct MultiTx<'a> {
     pub decision_id: Option<[u8; 16]>,
     interrupt: &'a Interrupt,
     number: u64,
-    pub(crate) calls: PolicyCalls<'a>,
+    pub(crate) policies: &'a [CalledPolicy],
+    statistics: Option<&'a mut PendingStatistics>,
 }
 
 impl<'a> MultiTx<'a> {
@@ -210,7 +220,6 @@ impl<'a> MultiTx<'a> {
         let held = PartitionSet::all(stores.len() as u16);
         let decision = Decision::default();
         let interrupt = &NEVER;
-        let calls = PolicyCalls::default();
         MultiTx {
             stores,
             held,
@@ -222,13 +231,19 @@ impl<'a> MultiTx<'a> {
             decision_id: None,
             interrupt,
             number: u64::MAX,
-            calls,
+            policies: &[],
+            statistics: None,
         }
+    }
+
+    /// Collects the transaction's decisions in `statistics`. Otherwise, they are not counted.
+    pub fn counting_in(self, statistics: &'a mut PendingStatistics) -> MultiTx<'a> {
+        MultiTx { statistics: Some(statistics), ..self }
     }
 
     /// Attaches the policies that the procedure can call.
     pub fn with_policies(mut self, policies: &'a [CalledPolicy]) -> MultiTx<'a> {
-        self.calls.policies = policies;
+        self.policies = policies;
         self
     }
 
@@ -371,6 +386,15 @@ impl<'a> AnyTx<'_, 'a> {
         match self {
             AnyTx::Single(tx) => tx.decision_id,
             AnyTx::Multi(tx) => tx.decision_id,
+        }
+    }
+
+    /// Returns the decisions to count if the transaction succeeds.
+    #[inline]
+    pub fn statistics(&mut self) -> Option<&mut PendingStatistics> {
+        match self {
+            AnyTx::Single(tx) => tx.statistics.as_deref_mut(),
+            AnyTx::Multi(tx) => tx.statistics.as_deref_mut(),
         }
     }
 

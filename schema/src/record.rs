@@ -267,6 +267,7 @@ pub fn column_value(table: &TableDef, row: RowRef<'_>, column: usize) -> Value {
 }
 
 /// Decodes the value in `slot`, which must hold a value of `column_type`.
+#[inline]
 pub fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
     match slot {
         Slot::Fixed { offset } => fixed_value(row, offset as usize, column_type.physical()),
@@ -279,6 +280,7 @@ pub fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
     }
 }
 
+#[inline]
 fn fixed_value(row: RowRef<'_>, offset: usize, column_type: Type) -> Value {
     let width = column_type.fixed_width().expect("fixed slots hold fixed-width types");
     let is_integer = column_type.is_integer() || column_type == Type::Timestamp;

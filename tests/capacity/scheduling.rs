@@ -3,7 +3,7 @@
 use crate::support::wait;
 use std::sync::{
     Arc, Mutex,
-    atomic::{AtomicBool, Ordering::SeqCst},
+    atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 use tollgate::server::Node;
 use tollgate_client::Connection;
@@ -19,7 +19,12 @@ use tollgate_engine::{
     long_calls::ShortProcedures,
     submission::Submission,
 };
-use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, partitions::RoutedEvent};
+use tollgate_procedures::{
+    Abort, Footprint, MultiTx, Procedure,
+    partitions::RoutedEvent,
+    statistics::{CountedDecision, Statistics},
+    transaction::{AnyTx, Outcome},
+};
 use tollgate_registry::Registry;
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
@@ -378,13 +383,46 @@ fn kafka_batch_with_incomplete_footprint_is_restarted_and_applied_once() {
 }
 
 #[test]
+fn restarted_and_failed_records_do_not_inflate_statistics() {
+    #[derive(Default)]
+    struct Decisions(AtomicUsize);
+
+    impl Statistics for Decisions {
+        fn count(&self, _: &CountedDecision) {
+            self.0.fetch_add(1, SeqCst);
+        }
+    }
+
+    let decisions = Arc::new(Decisions::default());
+    let policy = decisions.clone();
+    let code = move |tx: &mut MultiTx<'_>, id: i64, other: i64, number: i64| {
+        let hits = Default::default();
+        let decision = CountedDecision { outcome: Outcome::Accept, decided_us: 0, hits, customer: None };
+        AnyTx::Multi(tx).statistics().unwrap().push(&policy, decision);
+        step(tx, id, other, number)
+    };
+    let procedure = with_keys(Procedure::multi("Counted", ["id", "other", "step"], code), 1);
+    let mut harness = Harness::with(registry(vec![procedure]));
+
+    // The second record fails, and the third restarts the batch.
+    let records = [[key(1), key(1), 0], [key(1), key(1), 7], [key(1), key(5), 1]];
+    harness.produce("Counted", 0, NOT_IDEMPOTENT, &records);
+    assert_eq!(harness.settle(), (1, vec![]));
+    assert_eq!(harness.engine.counters.restarts, 1);
+
+    let counters =
+        &harness.engine.counters.procedures[usize::from(harness.registry.find("Counted").unwrap())];
+    assert_eq!((counters.invocations, counters.aborts, decisions.0.load(SeqCst)), (3, 1, 2));
+}
+
+#[test]
 fn routed_decision_id_is_used_only_with_the_same_registry_entry() {
     let new_registry = || {
         let code = |tx: &mut MultiTx<'_>, _: i64, _: i64, _: i64| {
             tx.decision_id.map(|_| 0_i64).ok_or(Abort::user("no ID"))
         };
         let procedure = Procedure::multi("Routed", ["id", "other", "step"], code).with_footprint(|_, _| {
-            let event = Some(RoutedEvent { home: 0, decision_id: Some([7; 16]) });
+            let event = Some(RoutedEvent { home: 0, decision_id: Some([7; 16]), ..RoutedEvent::default() });
             Some(Footprint { partitions: [0].into_iter().collect(), event, ..Footprint::default() })
         });
         registry(vec![procedure])

@@ -26,7 +26,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 use tollgate_cluster::consensus::LeaderEpoch;
-use tollgate_procedures::{PartitionSet, partitions::RoutedEvent};
+use tollgate_procedures::{PartitionSet, partitions::RoutedEvent, statistics::PendingStatistics};
 use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
 use tollgate_schema::ring::Ring;
 use tollgate_storage::Savepoint;
@@ -139,6 +139,10 @@ pub struct Job {
     scope: Scope,
     /// A stack with one savepoint per partition for the call, and another for an ingest record.
     savepoints: Vec<Savepoint>,
+    /// The decisions of the current transaction.
+    statistics: PendingStatistics,
+    /// The outcomes of the records of the current ingest batch, which may still restart.
+    record_outcomes: Vec<CallOutcome>,
 }
 
 impl Job {
@@ -162,6 +166,8 @@ impl Job {
             log_budget: None,
             scope: Scope::default(),
             savepoints: Vec::new(),
+            statistics: PendingStatistics::default(),
+            record_outcomes: Vec::new(),
         }
     }
 
@@ -253,10 +259,13 @@ impl Job {
         let mut rebound_registry = None::<Arc<Registry>>;
         self.counters.grow(initial.procedures().len());
 
-        let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
-        let mut prefetcher = Prefetcher::new(
-            calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
-        );
+        let registry = &*initial;
+        let mut prefetcher = Prefetcher::new(assignments.iter().flat_map(|Assignment { work, .. }| {
+            let event = work.routed.as_ref().map(|(_, event)| event);
+            work.remaining().map(move |(batch, call)| {
+                UpcomingCall::from_call(registry.get(call.procedure), batch, call).with_event(event)
+            })
+        }));
 
         // The calls behind a long one are requeued, so that they do not count as long too.
         let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
@@ -285,7 +294,7 @@ impl Job {
                 let registry = rebound_registry.as_ref().unwrap_or(&initial);
                 let registered = registry.get(call.procedure);
                 // Another version of the policy may take the ID from another field.
-                let routed = work.routed.filter(|(serial, _)| *serial == registered.serial);
+                let routed = work.routed.as_ref().filter(|(serial, _)| *serial == registered.serial);
                 let decision_id = routed.and_then(|(_, event)| event.decision_id);
                 let request = Request { registered, batch, call, scope: &scope, now_us, decision_id };
                 if let Some(since_us) = work.waiting_since_us {
@@ -342,6 +351,7 @@ impl Job {
         }
 
         self.scope = scope;
+        self.statistics.clear();
         self.running.clear_caller();
     }
 

@@ -1,11 +1,14 @@
-//! Prefetches the rows of a group of calls into the CPU cache before the first one runs, based on the tables
-//! that their procedures declare. Prefetching never affects results.
+//! Prefetches the rows of a group of calls into the CPU cache before the first one runs, based on their
+//! routed events or the tables that their procedures declare. Prefetching never affects results.
 
 use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
     partition::Partition,
 };
-use tollgate_procedures::Kind;
+use tollgate_procedures::{
+    Kind,
+    partitions::{Lookup, RoutedEvent},
+};
 use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_schema::codec::{ParamReader, RawParam};
 use tollgate_storage::{Extent, KeyTag, RowPrefetch, Store, key, prefetch_line};
@@ -25,6 +28,8 @@ pub(crate) struct UpcomingCall<'a> {
     parameters: &'a [u8],
     /// The partition to prefetch from, or `None` to skip prefetching.
     partition: Option<PartitionId>,
+    /// The keys of a routed event, which replace the partitioning key.
+    lookups: &'a [Lookup],
 }
 
 impl<'a> UpcomingCall<'a> {
@@ -43,7 +48,7 @@ impl<'a> UpcomingCall<'a> {
             (Target::Partition(id), PayloadKind::Parameters) => {
                 UpcomingCall::in_partition(registered, id, parameters)
             }
-            _ => UpcomingCall { registered, parameters, partition: None },
+            _ => UpcomingCall { registered, parameters, partition: None, lookups: &[] },
         }
     }
 
@@ -58,7 +63,14 @@ impl<'a> UpcomingCall<'a> {
             registered,
             parameters,
             partition: (!registered.reads_tables.is_empty()).then_some(id),
+            lookups: &[],
         }
+    }
+
+    /// Uses the keys of the call's event, if it has been routed.
+    #[inline]
+    pub(crate) fn with_event(self, event: Option<&'a RoutedEvent>) -> UpcomingCall<'a> {
+        event.map_or(self, |event| UpcomingCall { partition: None, lookups: &event.lookups, ..self })
     }
 
     /// Returns the call's partitioning key. `scratch` is a buffer for encoding string keys.
@@ -96,43 +108,53 @@ impl Stores for [Option<Box<Partition>>] {
 }
 
 /// A cursor over upcoming calls that prefetches their rows one group at a time.
-pub(crate) struct Prefetcher<'a, I> {
+pub(crate) struct Prefetcher<I> {
     calls: I,
-    group: Vec<UpcomingCall<'a>>,
-    /// The number of calls in the group that have started.
-    done: usize,
+    /// The number of prefetched calls that have not started.
+    ahead: usize,
 }
 
-impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
-    pub(crate) fn new(calls: I) -> Prefetcher<'a, I> {
-        Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0 }
+impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<I> {
+    pub(crate) fn new(calls: I) -> Prefetcher<I> {
+        Prefetcher { calls, ahead: 0 }
     }
 
     /// Advances to the next call, prefetching a new group if necessary. Call it before running each call.
     #[inline]
     pub(crate) fn advance<S: Stores + ?Sized>(&mut self, stores: &S) {
-        if self.done == self.group.len() {
-            self.done = 0;
-            self.group.clear();
-            self.group.extend(self.calls.by_ref().take(RowPrefetch::KEYS));
-            prefetch_rows(&self.group, stores);
+        if self.ahead == 0 {
+            prefetch_rows(self.calls.by_ref().take(RowPrefetch::KEYS), stores);
+            self.ahead = RowPrefetch::KEYS;
         }
-        self.done += 1;
+        self.ahead -= 1;
     }
 }
 
+/// Prefetches the rows of about [`RowPrefetch::KEYS`] calls.
 #[inline(never)]
-fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
+pub(crate) fn prefetch_rows<'a, S: Stores + ?Sized>(
+    group: impl Iterator<Item = UpcomingCall<'a>>,
+    stores: &S,
+) {
     let mut rows = RowPrefetch::default();
     let mut scratch = Vec::new();
-    for (call, store) in group.iter().filter_map(|call| Some((call, stores.store(call.partition?)?))) {
-        let Some(key) = call.key(&mut scratch) else { continue };
+    for call in group {
         let procedure = &call.registered.procedure;
         let newest_rows = if call.registered.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
         let extent = Extent { newest_rows, has_strings: procedure.reads_strings };
 
-        for table in call.registered.reads_tables.iter() {
-            rows.add(store, *table, key, extent);
+        for lookup in call.lookups {
+            if let Some(store) = stores.store(lookup.partition) {
+                rows.add(store, lookup.table, lookup.key, extent);
+            }
+        }
+
+        if let Some(store) = call.partition.and_then(|id| stores.store(id))
+            && let Some(key) = call.key(&mut scratch)
+        {
+            for table in call.registered.reads_tables.iter() {
+                rows.add(store, *table, key, extent);
+            }
         }
     }
 

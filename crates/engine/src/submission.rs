@@ -73,7 +73,7 @@ fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, paramet
         // The footprint becomes the call's locks, so it is unusable without the call's partition.
         Target::Partition(id) if !footprint.partitions.contains(id) => return None,
         Target::Partition(id) => Some(id),
-        Target::All => footprint.event.map(|event| event.home),
+        Target::All => footprint.event.as_ref().map(|event| event.home),
     };
 
     Some(Keys { footprint, home, is_exclusive: false, serial: registered.serial })

@@ -22,6 +22,7 @@ use tollgate_procedures::{
     partitions::{NeedsPartitions, PartitionSet, restart_with},
     procedure::{Code, Kind},
     results::Results,
+    statistics::PendingStatistics,
     system_call::{Message, SystemCall},
     transaction::{MultiTx, Tx},
 };
@@ -401,17 +402,20 @@ impl Database {
 
         let mut tables = Vec::new();
         let mut results = Results::new(&mut tables);
+        let mut statistics = PendingStatistics::default();
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             match &procedure.code {
                 Code::Single(code) => {
                     let home = held.position(home).expect("the home partition is held");
                     let tx = Tx::new(stores[home], &registered.tables, now_us, seed);
-                    code(&mut tx.with_policies(&registered.callees), parameters, &mut results)
+                    let mut tx = tx.with_policies(&registered.callees).counting_in(&mut statistics);
+                    code(&mut tx, parameters, &mut results)
                 }
                 Code::Multi(code) => {
                     let stores = stores.iter_mut().map(|store| &mut **store).collect();
                     let tx = MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed).holding(held);
-                    code(&mut tx.with_policies(&registered.callees), parameters, &mut results)
+                    let mut tx = tx.with_policies(&registered.callees).counting_in(&mut statistics);
+                    code(&mut tx, parameters, &mut results)
                 }
             }?;
 
@@ -445,8 +449,9 @@ impl Database {
             },
         };
 
-        if outcome.is_err() {
-            replicated::roll_back(&mut stores, marks);
+        match outcome {
+            Ok(_) => statistics.commit(),
+            Err(_) => replicated::roll_back(&mut stores, marks),
         }
         for store in &mut stores {
             store.release_to(store.mark());

@@ -122,7 +122,7 @@ impl Store {
 
     /// Returns whether columns were added to the table after its creation. Generated code omits such columns.
     #[inline]
-    pub(crate) fn has_added_columns(&self, table: TableId) -> bool {
+    pub fn has_added_columns(&self, table: TableId) -> bool {
         self.shapes[usize::from(table)].has_added_columns
     }
 

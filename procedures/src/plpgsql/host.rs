@@ -3,7 +3,7 @@
 use super::{Body, Cause, Diagnostic, Exception, arguments::is_text_call, reply::Reply};
 use crate::{
     Abort, Kind, MultiTx, Results,
-    callee::{DUPLICATE_EVENT, EventRef, Uncounted},
+    callee::{DUPLICATE_EVENT, EventRef},
     partitions::restart_with,
     sql,
     transaction::{AnyTx, Decision},
@@ -30,7 +30,6 @@ struct Call<'t, 'a, 'r> {
     results: &'t mut Results<'r>,
     reply: Reply,
     policy_calls: usize,
-    uncounted: Vec<Uncounted<'t>>,
     /// A policy's failure that is not a SQL error, and is returned unchanged.
     abort: Option<Abort>,
 }
@@ -53,15 +52,10 @@ impl Body {
         let omitted = self.bind(arguments, &mut variables)?;
 
         let reply = Reply::new(is_text_call(arguments));
-        let mut call =
-            Call { body: self, tx, results, reply, policy_calls: 0, uncounted: Vec::new(), abort: None };
+        let mut call = Call { body: self, tx, results, reply, policy_calls: 0, abort: None };
         if let Err(mut exception) = self.program.run(&mut variables, omitted, &mut call) {
             exception.notices = call.reply.notices;
             return Err(call.abort.unwrap_or(Abort::Exception(exception)));
-        }
-
-        for decision in &call.uncounted {
-            decision.callee.count(decision);
         }
 
         call.reply.finish(call.results);
@@ -145,7 +139,7 @@ impl Host for Call<'_, '_, '_> {
         }
 
         let called = callee.call(AnyTx::Multi(tx), EventRef::Fields(&values), None);
-        let (decision, uncounted) = called.map_err(|abort| match abort {
+        let decision = called.map_err(|abort| match abort {
             Abort::Write(error) => write_error(error, tx),
             Abort::Row(text) => Exception::new(Cause::Constraint, "23000", text),
             Abort::Coded { code: DUPLICATE_EVENT, message } => {
@@ -158,7 +152,6 @@ impl Host for Call<'_, '_, '_> {
 
         // The hit mask refers to the policy's rules, which the procedure does not have.
         tx.decision.hits = 0;
-        self.uncounted.push(uncounted);
 
         Ok(decision
             .response
@@ -192,13 +185,16 @@ impl Host for Call<'_, '_, '_> {
         }
 
         let marks = self.tx.held_stores().iter().map(|store| store.mark()).collect();
-        Ok((marks, self.uncounted.len(), decision))
+        let calls = self.tx.statistics().map_or(0, |statistics| statistics.mark());
+        Ok((marks, calls, decision))
     }
 
     fn roll_back(&mut self, (marks, calls, decision): Self::Savepoint) {
         replicated::roll_back(self.tx.held_stores(), marks);
 
-        self.uncounted.truncate(calls);
+        if let Some(statistics) = self.tx.statistics() {
+            statistics.roll_back(calls);
+        }
         if let AnyTx::Multi(tx) = &mut self.tx {
             tx.decision = decision;
         }

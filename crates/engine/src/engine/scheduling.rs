@@ -161,8 +161,8 @@ impl Engine {
         footprint: Option<Keys>,
         epoch: Option<LeaderEpoch>,
     ) -> EntryId {
-        if let Some(Keys { footprint, home, is_exclusive, serial }) = footprint {
-            let routed = footprint.event.map(|event| (serial, event));
+        if let Some(Keys { mut footprint, home, is_exclusive, serial }) = footprint {
+            let routed = footprint.event.take().map(|event| (serial, event));
             let id = if is_exclusive {
                 self.queue.push_exclusive_with_keys(footprint)
             } else {

@@ -14,15 +14,15 @@ use crate::{
         CallOutcome,
         ingest::{DeadLetter, producer_batch, write_reply},
     },
-    prefetch::{Prefetcher, UpcomingCall},
+    prefetch::{UpcomingCall, prefetch_rows},
     submission,
 };
 use tollgate_procedures::{
-    Abort, PartitionSet,
+    Abort, Footprint, PartitionSet,
     builtin::producers::{self, Admission, NO_OFFSET},
     transaction::Decision,
 };
-use tollgate_storage::WriteError;
+use tollgate_storage::{RowPrefetch, WriteError};
 
 /// The time after which a delegation is renewed in all partitions, whose rows would otherwise expire.
 const DELEGATION_US: i64 = 600_000_000;
@@ -66,18 +66,33 @@ impl Job {
         }
 
         // A retry runs only the shares that the earlier attempt did not commit (invariant 25).
-        let records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
-        let mut prefetcher = Prefetcher::new(records.clone().map(|record| {
-            let partition = if is_multi { record.partition } else { home[0] };
-            UpcomingCall::in_partition(registered, partition, record.call.parameters().unwrap_or_default())
-        }));
+        let mut records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
         let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
         let mut narrow = Scope::default();
+        let mut group = Vec::new();
 
-        for record in records {
-            prefetcher.advance(&self.partitions[..]);
-            if let Some(letter) = self.run_record(request, record, &mut narrow)? {
-                letters[share_of(record.partition)].push(letter);
+        loop {
+            group.extend(records.by_ref().take(RowPrefetch::KEYS).map(|record| {
+                let parameters = record.call.parameters().filter(|_| is_multi);
+                let route = |parameters| submission::footprint(&registered.procedure, &self.ring, parameters);
+                (record, parameters.and_then(route))
+            }));
+            if group.is_empty() {
+                break;
+            }
+
+            let upcoming = group.iter().map(|(record, footprint)| {
+                let partition = if is_multi { record.partition } else { home[0] };
+                let parameters = record.call.parameters().unwrap_or_default();
+                let event = footprint.as_ref().and_then(|footprint| footprint.event.as_ref());
+                UpcomingCall::in_partition(registered, partition, parameters).with_event(event)
+            });
+            prefetch_rows(upcoming, &self.partitions[..]);
+
+            for (record, footprint) in group.drain(..) {
+                if let Some(letter) = self.run_record(request, record, footprint.as_ref(), &mut narrow)? {
+                    letters[share_of(record.partition)].push(letter);
+                }
             }
         }
 
@@ -155,6 +170,7 @@ impl Job {
         &mut self,
         request: &Request<'_>,
         record: IngestRecord<'a>,
+        footprint: Option<&Footprint>,
         narrow: &mut Scope,
     ) -> Result<Option<DeadLetter<'a>>, Rollback> {
         let parameters = match record.call {
@@ -168,13 +184,12 @@ impl Job {
         let mut attempt = None;
 
         // Try the record's footprint first, so that its cost does not depend on the partition count.
-        if request.call.target == Target::All
-            && let Some(footprint) = submission::footprint(&registered.procedure, &self.ring, parameters)
+        if let Some(footprint) = footprint
             // A deployment may have changed the footprint since the batch was queued.
             && footprint.partitions.is_subset(request.scope.set)
         {
             narrow.assign(footprint.partitions);
-            let decision_id = footprint.event.and_then(|event| event.decision_id);
+            let decision_id = footprint.event.as_ref().and_then(|event| event.decision_id);
             attempt = Some(self.try_record(&Request { scope: narrow, decision_id, ..*request }, parameters));
         }
 
@@ -196,7 +211,7 @@ impl Job {
             }
         };
 
-        self.counters.count(registered.id, outcome);
+        self.record_outcomes.push(outcome);
         Ok(letter)
     }
 
@@ -204,11 +219,13 @@ impl Job {
     fn try_record(&mut self, request: &Request<'_>, parameters: &[u8]) -> Result<Decision, Rollback> {
         let first = self.savepoints.len();
         let replies_end = self.replies.bytes.len();
+        let statistics = self.statistics.mark();
         self.push_savepoints(request.scope);
 
         let outcome = self.execute(request, parameters);
         if outcome.is_err() {
             self.roll_back(request.scope, first);
+            self.statistics.roll_back(statistics);
         }
 
         self.savepoints.truncate(first);

@@ -61,6 +61,8 @@ impl Job {
         let start = self.replies.bytes.len();
         let bytes_before = self.effect_bytes(scope);
         let replicated_version = self.partition(scope.ids[0]).store().replicated_version();
+        self.statistics.roll_back(0);
+        self.record_outcomes.clear();
         self.savepoints.clear();
         self.push_savepoints(scope);
 
@@ -102,6 +104,11 @@ impl Job {
         // Log the timestamp of a call on all partitions even if it wrote nothing.
         if call.target == Target::All && self.is_all(scope) {
             self.partition(0).record_transaction();
+        }
+
+        self.statistics.commit();
+        for &outcome in &self.record_outcomes {
+            self.counters.count(registered.id, outcome);
         }
 
         self.round_bytes += effect_bytes;
@@ -300,7 +307,8 @@ impl Job {
                 let mut tx = Tx::new(store, &registered.tables, time_us, time_us as u64)
                     .in_partition(id.into())
                     .interrupted_by(&running.interrupt, running.begin(Some(id), registered.id))
-                    .with_policies(&registered.callees);
+                    .with_policies(&registered.callees)
+                    .counting_in(&mut self.statistics);
                 tx.decision_id = request.decision_id;
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
@@ -325,7 +333,8 @@ impl Job {
                 let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
                     .holding(scope.set)
                     .interrupted_by(&running.interrupt, running.begin(None, registered.id))
-                    .with_policies(&registered.callees);
+                    .with_policies(&registered.callees)
+                    .counting_in(&mut self.statistics);
                 tx.decision_id = request.decision_id;
                 let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 (outcome, tx.decision())

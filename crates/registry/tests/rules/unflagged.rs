@@ -19,6 +19,7 @@ use tollgate_casework::{
 };
 use tollgate_procedures::{Abort, MultiTx, Procedure, callee::Fields, parameter::Timestamp};
 use tollgate_rules::runtime::labels::{EventLabel, Label};
+use tollgate_schema::record::decode_row;
 
 const SCHEMA: &str = "
     CREATE TABLE pays (id BIGINT NOT NULL, card BIGINT NOT NULL, shop BIGINT, at TIMESTAMP NOT NULL,
@@ -210,6 +211,11 @@ fn storing_only_flagged_decisions_changes_no_result() {
 /// Runs random taps and exits, of which many are late, and returns the number of fraudulent taps.
 fn ride(rules: &PackDef) -> (Database, u64) {
     let mut harness = Harness(Database::new(tollgate_metro::registry()));
+
+    // Unlike a server, the test database stores a ruleset only when a deployment changes it.
+    let mut earlier = rules.clone();
+    earlier.files[0].1.push('#');
+    harness.deploy(&earlier);
     harness.deploy(rules);
 
     let Harness(mut database) = harness;
@@ -268,6 +274,40 @@ fn metro_backtest_predicts_the_effect_of_other_rules() {
         rows
     };
     assert_eq!(sorted(&unmarked), sorted(&database));
+}
+
+#[test]
+fn fast_path_writes_what_the_general_path_does() {
+    // Features are computed for every event, which rules out the fast path.
+    let mut general = tollgate_metro::pack();
+    general.files[0].1.push_str("[features]\nrecent = 'entries.within(\"1h\").size()'\n");
+
+    let [fast, general] = [tollgate_metro::pack(), general].map(|pack| {
+        let (mut database, _) = ride(&pack);
+        let catalog = database.catalog();
+        let table = catalog.find("card_events").unwrap();
+        let stored = database.stores_mut().iter().flat_map(|store| store.scan(table));
+        let taps = Vec::from_iter(stored.map(|row| decode_row(catalog.table(table), row.row())));
+
+        // The IDs of results and tallies depend on the ruleset.
+        let taps = taps.into_iter().map(|mut row| {
+            assert_eq!(row.len(), 10, "the last column is the result");
+            let is_flagged = row.pop().unwrap().is_null();
+            format!("{row:?} {is_flagged}")
+        });
+        let tallies =
+            database.table("tollgate_tallies").rows.into_iter().map(|row| format!("{:?}", &row[1..]));
+
+        let mut rows = Vec::from_iter(taps.chain(tallies));
+        rows.sort();
+        (
+            rows,
+            database.registry().policies().get("transit", "entry_fraud").unwrap().stats.counters.outcomes(),
+        )
+    });
+
+    assert!(fast.1.iter().filter(|count| **count > 20).count() >= 2, "{:?}", fast.1);
+    assert_eq!(fast, general);
 }
 
 #[test]

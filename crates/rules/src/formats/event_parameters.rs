@@ -11,7 +11,7 @@ use tollgate_schema::{
 };
 
 /// Valid event timestamps. Far outside this range, adding a duration would overflow.
-const TIMES_US: Range<i64> = YEARS_US.start..NEVER_US;
+pub(crate) const TIMES_US: Range<i64> = YEARS_US.start..NEVER_US;
 
 /// A decoded event.
 pub struct Event {
@@ -209,7 +209,7 @@ fn read_value(
 
 /// Returns the value of a parameter that is NULL or omitted.
 #[inline]
-pub(super) fn default_of(table: &EventTable, position: usize, now_us: i64) -> Result<Value, ParameterError> {
+pub(crate) fn default_of(table: &EventTable, position: usize, now_us: i64) -> Result<Value, ParameterError> {
     let parameter = &table.parameters[position];
     if table.now_values.contains(&position) {
         Ok(Value::Timestamp(now_us))

@@ -8,6 +8,7 @@ use tollgate_schema::value::Value;
 pub const AMOUNT_SCALE: i128 = 1_000_000_000_000;
 
 /// Returns an amount multiplied by [`AMOUNT_SCALE`], for totals. NULL counts as zero.
+#[inline]
 pub fn scaled_amount(amount: &Value) -> i128 {
     match *amount {
         Value::Decimal(decimal) => decimal.0,
@@ -83,6 +84,7 @@ impl EventTable {
     }
 
     /// Returns the currency of the event with these values, or `None` if the policy declares no currency.
+    #[inline]
     pub fn currency_of(&self, values: &[Value]) -> Option<Cow<'_, str>> {
         Some(match self.currency.as_ref()? {
             Currency::Fixed(code) => code.into(),

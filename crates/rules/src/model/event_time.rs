@@ -55,6 +55,7 @@ impl TimeBounds {
     ///
     /// # Errors
     /// Returns a message for the caller if `at_us` is out of bounds.
+    #[inline]
     pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, ValueError> {
         if self.mode == TimeMode::Any {
             return Ok(at_us);

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::runtime::stored_decision::Layout;
 use tollgate_cel::Operand;
+use tollgate_procedures::statistics::{CountedDecision, Statistics};
 use tollgate_procedures::{parameter::partition_of, transaction::Outcome};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -118,9 +119,11 @@ impl Policy {
     pub fn runs_in_one_partition(&self) -> bool {
         self.trigger.is_local && self.trigger.routing.decision_ids.is_none()
     }
+}
 
-    /// Records a decision in the statistics.
-    pub fn count(&self, customer: Option<&Value>, now_us: i64, outcome: Outcome, hits: &[u16]) {
+impl Statistics for Policy {
+    fn count(&self, decision: &CountedDecision) {
+        let &CountedDecision { outcome, decided_us, ref hits, ref customer } = decision;
         debug_assert!(
             hits.iter().all(|hit| usize::from(*hit) < self.logic.rules.len()),
             "unknown rule index"
@@ -128,8 +131,8 @@ impl Policy {
 
         self.stats.counters.add(outcome, hits);
         for hit in hits.iter().map(|hit| usize::from(*hit)) {
-            if outcome != Outcome::Accept && self.logic.rules[hit].active_guard(now_us).is_some() {
-                self.stats.declines[hit].add(customer);
+            if outcome != Outcome::Accept && self.logic.rules[hit].active_guard(decided_us).is_some() {
+                self.stats.declines[hit].add(customer.as_ref());
             }
         }
     }

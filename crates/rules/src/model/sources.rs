@@ -269,6 +269,7 @@ impl SystemTables {
         self.builtin[usize::from(table)]
     }
 
+    #[inline]
     pub fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
         Tx::new(store, &self.builtin, now_us, now_us as u64)
     }

@@ -5,6 +5,7 @@ use super::{
     buffers::Buffers,
     cells::ListFormat,
     decide::{Submitted, decide},
+    fast_path::FastPath,
     stored_decision::IdentifiedDecision,
     system_tables::Partitions,
     unflagged,
@@ -21,7 +22,7 @@ use std::{
 };
 use tollgate_procedures::{
     Abort,
-    callee::{Callee, DUPLICATE_EVENT, EventRef, PolicyDecision, TokenRole, Uncounted},
+    callee::{Callee, DUPLICATE_EVENT, EventRef, PolicyDecision, TokenRole},
     parameter::{Parameter, ParameterError},
     sql::SqlError,
     transaction::AnyTx,
@@ -30,7 +31,7 @@ use tollgate_schema::{
     catalog::Catalog, mask::PersonalReads, record::column_value, suggest::did_you_mean, types::Type,
     value::Value,
 };
-use tollgate_storage::replicated;
+use tollgate_storage::{replicated, typed};
 
 /// The server's token key, which is read after the procedures are compiled.
 pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
@@ -62,11 +63,13 @@ pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<
     let columns = columns.map(|(name, field)| (name.to_ascii_lowercase(), event.type_of(field))).collect();
     let column_of = |field: &Parameter| event.column_names.iter().position(|name| *name == field.name);
 
+    let field_columns = Vec::from_iter(event.fields().iter().map(column_of));
     Ok(Arc::new(PolicyCallee {
+        fast_path: FastPath::new(policy, &field_columns),
         policy: policy.clone(),
         key: key.clone(),
         columns,
-        field_columns: event.fields().iter().map(column_of).collect(),
+        field_columns,
         computes_response: policy
             .outputs
             .response_columns()
@@ -81,9 +84,51 @@ struct PolicyCallee {
     /// The table column of each field, unless the field is not stored.
     field_columns: Vec<Option<usize>>,
     computes_response: bool,
+    fast_path: Option<FastPath>,
 }
 
 impl PolicyCallee {
+    #[inline(never)]
+    fn decide(
+        &self,
+        mut tx: AnyTx<'_, '_>,
+        event: EventRef<'_>,
+        refusal: Option<&'static str>,
+    ) -> Result<PolicyDecision<'_>, Abort> {
+        let row = match event {
+            EventRef::Row(_, row) => Some(row),
+            EventRef::Fields(_) => None,
+        };
+        let has_response = row.is_none() || self.computes_response;
+
+        self.prepare(&mut tx)?;
+        let marks: SmallVec<[_; 4]> = tx.held_stores().iter().map(|store| store.mark()).collect();
+        let result = Buffers::with(|buffers| {
+            let event = self.read(&mut tx, event, take(&mut buffers.event))?;
+            let submitted = Submitted { event, row, refusal, needs_id: has_response };
+            decide(&self.policy, &mut tx, submitted, buffers, |decided, is_retry, scratch| {
+                if is_retry {
+                    Err(self.duplicate_error(decided))
+                } else {
+                    Ok(self.result(decided, has_response, scratch))
+                }
+            })?
+        });
+
+        // The procedure may handle the error, and must not commit half a decision.
+        if result.is_err() {
+            replicated::roll_back(tx.held_stores(), marks);
+        }
+
+        result.map_err(|abort| match abort {
+            // The invalid parameter belongs to the policy, not to the procedure that the client called.
+            Abort::Parameter(error) => {
+                Abort::Statement(format!("policy {}: {error}", self.policy.id.full_name))
+            }
+            other => other,
+        })
+    }
+
     /// Converts and validates an event, reusing the allocation of `values`.
     #[inline]
     fn read(
@@ -92,7 +137,7 @@ impl PolicyCallee {
         event: EventRef<'_>,
         mut values: Vec<Value>,
     ) -> Result<Event, Abort> {
-        let Policy { id, event: event_table, trigger, .. } = &*self.policy;
+        let Policy { event: event_table, trigger, .. } = &*self.policy;
         let now_us = tx.now_us();
 
         values.clear();
@@ -102,17 +147,10 @@ impl PolicyCallee {
                 return Err(ParameterError::count(&trigger.procedure, expected, fields.len()).into());
             }
             EventRef::Fields(fields) => values.extend_from_slice(fields),
-            EventRef::Row(table, _) if table != event_table.table => {
-                let table = &event_table.table_name;
-                return Err(Abort::Internal(format!("policy {} expects a row of {table}", id.full_name)));
-            }
             EventRef::Row(table, row) => {
-                // The procedure was compiled without the columns that were added later.
                 let table = tx.held_stores()[0].catalog().table(table);
-                values.extend(self.field_columns.iter().map(|column| match *column {
-                    Some(column) if table.columns[column].added == 0 => column_value(table, row, column),
-                    _ => Value::Null,
-                }));
+                let value = |column: &Option<usize>| column.map(|column| column_value(table, row, column));
+                values.extend(self.field_columns.iter().map(|column| value(column).unwrap_or(Value::Null)));
             }
         }
 
@@ -147,10 +185,9 @@ impl PolicyCallee {
     fn result<'p>(
         &'p self,
         decided: &IdentifiedDecision<'p>,
-        hits: &[u16],
         has_response: bool,
         scratch: &mut String,
-    ) -> (PolicyDecision<'p>, Uncounted<'p>) {
+    ) -> PolicyDecision<'p> {
         let decision = &decided.decision;
         let evaluation = &decision.evaluation;
         let mut result = PolicyDecision {
@@ -174,14 +211,7 @@ impl PolicyCallee {
             result.response.extend(cells);
         }
 
-        let uncounted = Uncounted {
-            callee: self,
-            outcome: evaluation.outcome,
-            now_us: decision.decided_us,
-            hits: hits.to_vec(),
-            customer: self.policy.customer(&decision.event).filter(|_| !hits.is_empty()).cloned(),
-        };
-        (result, uncounted)
+        result
     }
 
     /// Rejects a repeated event. Given the earlier approval, the procedure would act on it a second time,
@@ -238,39 +268,28 @@ impl Callee for PolicyCallee {
         mut tx: AnyTx<'_, '_>,
         event: EventRef<'_>,
         refusal: Option<&'static str>,
-    ) -> Result<(PolicyDecision<'p>, Uncounted<'p>), Abort> {
-        let row = match event {
-            EventRef::Row(_, row) => Some(row),
-            EventRef::Fields(_) => None,
+    ) -> Result<PolicyDecision<'p>, Abort> {
+        let now_us = tx.now_us();
+        let extended;
+        let event = match event {
+            EventRef::Row(table, _) if table != self.policy.event.table => {
+                let Policy { id, event, .. } = &*self.policy;
+                let message = format!("policy {} expects a row of {}", id.full_name, event.table_name);
+                return Err(Abort::Internal(message));
+            }
+            EventRef::Row(table, row) if tx.held_stores()[0].has_added_columns(table) => {
+                extended = typed::extended(tx.held_stores()[0], table, row, now_us);
+                EventRef::Row(table, extended.as_ref())
+            }
+            event => event,
         };
-        let has_response = row.is_none() || self.computes_response;
 
-        self.prepare(&mut tx)?;
-        let marks: SmallVec<[_; 4]> = tx.held_stores().iter().map(|store| store.mark()).collect();
-        let result = Buffers::with(|buffers| {
-            let event = self.read(&mut tx, event, take(&mut buffers.event))?;
-            let submitted = Submitted { event, row, refusal, needs_id: has_response };
-            decide(&self.policy, &mut tx, submitted, buffers, |decided, hits, scratch| match hits {
-                Some(hits) => Ok(self.result(decided, hits, has_response, scratch)),
-                None => Err(self.duplicate_error(decided)),
-            })?
-        });
-
-        // The procedure may handle the error, and must not commit half a decision.
-        if result.is_err() {
-            replicated::roll_back(tx.held_stores(), marks);
+        if let (Some(path), AnyTx::Single(tx), EventRef::Row(_, row)) = (&self.fast_path, &mut tx, event)
+            && let Some(decision) = path.decide(tx, row, refusal)?
+        {
+            return Ok(decision);
         }
 
-        result.map_err(|abort| match abort {
-            // The invalid parameter belongs to the policy, not to the procedure that the client called.
-            Abort::Parameter(error) => {
-                Abort::Statement(format!("policy {}: {error}", self.policy.id.full_name))
-            }
-            other => other,
-        })
-    }
-
-    fn count(&self, decision: &Uncounted<'_>) {
-        self.policy.count(decision.customer.as_ref(), decision.now_us, decision.outcome, &decision.hits);
+        self.decide(tx, event, refusal)
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     formats::event_parameters::{self, Event},
     model::{DataSources, DecisionId, Evaluation, EventTable, OutputField, Outputs, Policy, Texts},
 };
+use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take, sync::Arc};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{
@@ -27,6 +28,7 @@ use tollgate_procedures::{
     parameter::ParameterError,
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
+    statistics::CountedDecision,
     transaction::{AnyTx, Decision, Outcome, RULES_MAX},
 };
 use tollgate_schema::{record::column_value, row::RowRef, value::Value};
@@ -37,11 +39,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = response_header(&policy.event, &policy.outputs);
     let (kind, code) = procedure_code(policy, move |policy, mut tx, event, buffers, results| {
         let submitted = Submitted { event, row: None, refusal: None, needs_id: true };
-        decide(policy, &mut tx, submitted, buffers, |decided, hits, scratch| {
-            if let Some(hits) = hits {
-                let StoredDecision { event, decided_us, evaluation, .. } = &decided.decision;
-                policy.count(policy.customer(event), *decided_us, evaluation.outcome, hits);
-            }
+        decide(policy, &mut tx, submitted, buffers, |decided, _, scratch| {
             write_response(&policy.outputs, &header, decided, scratch, results);
         })
     });
@@ -68,7 +66,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
 /// `work`.
 pub(super) fn procedure_code(
     policy: &Arc<Policy>,
-    work: impl Fn(&Policy, AnyTx<'_, '_>, Event, &mut Buffers, &mut Results<'_>) -> Result<(), Abort>
+    work: impl Fn(&Arc<Policy>, AnyTx<'_, '_>, Event, &mut Buffers, &mut Results<'_>) -> Result<(), Abort>
     + Send
     + Sync
     + 'static,
@@ -144,17 +142,17 @@ pub(super) struct Submitted<'e> {
     pub(super) needs_id: bool,
 }
 
-/// Decides an event, without adding it to the policy's statistics.
+/// Decides an event.
 ///
-/// `respond` receives the decision by reference, because it is costly to move. It also receives the
-/// indexes of the matched rules, or `None` if the event is a retry. Every write has succeeded by then.
+/// `respond` receives the decision by reference, because it is costly to move. It also receives whether the
+/// event is a retry. Every write has succeeded by then.
 #[inline]
 pub(super) fn decide<'p, T>(
-    policy: &'p Policy,
+    policy: &'p Arc<Policy>,
     tx: &mut AnyTx<'_, '_>,
     Submitted { mut event, row, refusal, needs_id }: Submitted<'_>,
     buffers: &mut Buffers,
-    respond: impl FnOnce(&IdentifiedDecision<'p>, Option<&[u16]>, &mut String) -> T,
+    respond: impl FnOnce(&IdentifiedDecision<'p>, bool, &mut String) -> T,
 ) -> Result<T, Abort> {
     let partitions = Partitions::of(tx, &policy.sources);
     let now_us = partitions.now_us;
@@ -162,7 +160,7 @@ pub(super) fn decide<'p, T>(
 
     // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
     if let Some(earlier) = check_retry(policy, &partitions, home, &event)? {
-        return Ok(respond(&earlier, None, &mut buffers.text));
+        return Ok(respond(&earlier, true, &mut buffers.text));
     }
 
     event_parameters::resolve_time(&policy.event, &mut event, now_us)?;
@@ -195,9 +193,10 @@ pub(super) fn decide<'p, T>(
 
     let columns = OtherColumns { given: row, result };
     persist(policy, &mut partitions, home, &decided, &hits, columns, &mut buffers.text)?;
-    tx.decided(decided.for_counters(&hits));
+    let StoredDecision { event, evaluation, .. } = &decided.decision;
+    count(policy, tx, event, evaluation, &hits);
 
-    let response = respond(&decided, Some(&hits), &mut buffers.text);
+    let response = respond(&decided, false, &mut buffers.text);
     buffers.reclaim(&mut decided);
     Ok(response)
 }
@@ -334,11 +333,7 @@ fn refused<'p>(
     now_us: i64,
     buffers: &mut Buffers,
 ) -> StoredDecision<'p> {
-    let mut reasons = take(&mut buffers.reasons);
-    reasons.clear();
-    reasons.push(reason);
-
-    let evaluation = evaluation::without_rules(evaluation::REFUSE, Outcome::Reject, reasons);
+    let evaluation = evaluation::refusal(reason, take(&mut buffers.reasons));
     let extras = DecisionExtras { is_refusal: true, ..DecisionExtras::default() };
     new_decision(policy, event, evaluation, Vec::new(), extras, now_us)
 }
@@ -490,7 +485,6 @@ fn persist(
         }
     }
 
-    // Delivery can restart the transaction, so it must precede the counting of the decision.
     partitions.deliver_copies()
 }
 
@@ -515,20 +509,31 @@ fn write_response(
     });
 }
 
-impl IdentifiedDecision<'_> {
-    /// Summarizes the decision for procedure statistics. `hits` holds the indexes of the matched rules that
-    /// are not muted.
-    #[inline(always)]
-    fn for_counters(&self, hits: &[u16]) -> Decision {
-        debug_assert!(hits.is_sorted_by(|left, right| left < right), "each rule matches once, in order");
+/// Reports a decision to the statistics of its procedure and its policy. `hits` holds the indexes of the
+/// matched rules that are not muted.
+#[inline(always)]
+pub(super) fn count(
+    policy: &Arc<Policy>,
+    tx: &mut AnyTx<'_, '_>,
+    event: &[Value],
+    evaluation: &Evaluation<'_>,
+    hits: &[u16],
+) {
+    debug_assert!(hits.is_sorted_by(|left, right| left < right), "each rule matches once, in order");
 
-        let evaluation = &self.decision.evaluation;
-        Decision {
-            outcome: evaluation.outcome,
-            // Convert from percent to per mille.
-            score: evaluation.score.map_or(0, |score| score.max(0) as u16 * 10),
-            hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
-        }
+    let outcome = evaluation.outcome;
+    tx.decided(Decision {
+        outcome,
+        // Convert from percent to per mille.
+        score: evaluation.score.map_or(0, |score| score.max(0) as u16 * 10),
+        hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
+    });
+
+    let decided_us = tx.now_us();
+    if let Some(statistics) = tx.statistics() {
+        let customer = if hits.is_empty() { None } else { policy.customer(event).cloned() };
+        let hits = if hits.is_empty() { SmallVec::new() } else { SmallVec::from_slice(hits) };
+        statistics.push(policy, CountedDecision { outcome, decided_us, hits, customer });
     }
 }
 

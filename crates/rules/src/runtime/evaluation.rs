@@ -146,6 +146,13 @@ pub(super) fn without_rules(action: &str, outcome: Outcome, reasons: Texts) -> E
     }
 }
 
+/// Returns the result for an event that the calling procedure has rejected. `buffer` supplies an allocation.
+pub(super) fn refusal(reason: &str, mut buffer: Texts) -> Evaluation<'static> {
+    buffer.clear();
+    buffer.push(reason);
+    without_rules(REFUSE, Outcome::Reject, buffer)
+}
+
 /// Lists the first few missing values that prevented evaluation.
 fn describe_missing(
     logic: &RuleLogic,

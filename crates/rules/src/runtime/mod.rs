@@ -12,6 +12,7 @@ pub mod decide;
 pub mod decision_ids;
 pub mod dry_run;
 pub mod evaluation;
+mod fast_path;
 pub mod guards;
 pub mod holders;
 pub mod inputs;

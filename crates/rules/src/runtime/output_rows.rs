@@ -73,8 +73,7 @@ pub fn insert_event(
                 writer.put_value(&Value::Timestamp(now_us))
             }
             (None, Some(columns), _) if position == columns.result => writer.put_value(&other.result.into()),
-            // The procedure was compiled without the columns that were added later.
-            (None, _, Some(row)) if writer.column.added == 0 => {
+            (None, _, Some(row)) => {
                 let value = value_at(row, event.slots[position], writer.column.column_type);
                 writer.put_value(&value)
             }

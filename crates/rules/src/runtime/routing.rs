@@ -1,13 +1,18 @@
 //! Computes the partitions and rows that a decision needs from its parameters, before it runs.
 
-use super::buffers::Buffers;
+use super::buffers::{Buffers, with_key};
 use crate::{
     formats::event_parameters::{self, Event},
     model::{DecisionId, EntityPath, Policy},
 };
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
-use tollgate_procedures::{Footprint, partitions::RoutedEvent};
+use tollgate_procedures::{
+    Footprint,
+    partitions::{Lookup, RoutedEvent},
+};
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
+use tollgate_storage::{KeyTag, key};
 
 /// A lookup that a decision is expected to make.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,15 +38,30 @@ impl Policy {
         self.with_event(ring, parameters, None, 0, |event, home| {
             // A timestamp may default to the time of the transaction, which is not known yet.
             let is_final = self.event.id.is_some_and(|id| !matches!(event.values[id], Value::Timestamp(_)));
-            footprint.event = Some(RoutedEvent { home, decision_id: event.id.filter(|_| is_final) });
-            self.add_keys(ring, &event.values, &mut footprint);
+            let mut lookups = SmallVec::new();
+            for &position in &routing.keys {
+                let value = &event.values[position];
+                let Some(partition) = footprint.add(ring, value) else { continue };
+                let key = key_tag(value);
+                let histories = routing.histories.iter().filter(|history| history.key == position);
+                lookups.extend(histories.map(|history| Lookup { partition, table: history.table, key }));
+            }
 
             // The ID is looked up in its own partition if there is an ID table, and otherwise at home.
-            match (event.id, routing.decision_ids) {
-                (Some(id), Some(_)) => footprint.add_bytes(ring, &id),
-                (Some(id), None) => footprint.add_in(home, id),
-                (None, _) => {}
+            if let Some(id) = event.id {
+                let key = bytes_tag(&id);
+                lookups.push(Lookup { partition: home, table: self.sources.records.decisions, key });
+                match routing.decision_ids {
+                    Some(table) => {
+                        let partition = ring.partition_of_bytes(&id);
+                        footprint.add_in(partition, &id[..]);
+                        lookups.push(Lookup { partition, table, key });
+                    }
+                    None => footprint.add_in(home, id),
+                }
             }
+
+            footprint.event = Some(RoutedEvent { home, decision_id: event.id.filter(|_| is_final), lookups });
         });
 
         if footprint.partitions.is_empty() {
@@ -119,6 +139,22 @@ impl Policy {
             }
         });
     }
+}
+
+/// Hashes a partitioning key as a table does.
+fn key_tag(value: &Value) -> KeyTag {
+    match value {
+        Value::Varchar(text) => bytes_tag(text.as_bytes()),
+        Value::Varbinary(bytes) => bytes_tag(bytes),
+        other => KeyTag::from_integer(other.as_integer().unwrap_or_default()),
+    }
+}
+
+pub(super) fn bytes_tag(bytes: &[u8]) -> KeyTag {
+    with_key(|encoded| {
+        key::push_text(Some(bytes), encoded);
+        KeyTag::from_encoded(encoded)
+    })
 }
 
 /// Returns the footprint of a call about one entity, whose key a user has entered.

@@ -5,7 +5,7 @@ use super::{
     buffers::with_key,
     decision_ids,
     inputs::Stores,
-    retention,
+    retention, routing,
     stored_decision::{IdentifiedDecision, Layout, StoredDecision},
 };
 use crate::model::{DataSources, DecisionId, EventTable, Policy, SystemTables};
@@ -21,17 +21,13 @@ use tollgate_procedures::{
 use tollgate_schema::{
     catalog::TableId, decision_tables::DecisionRow, ring::Ring, row::RowRef, types::Type, value::Value,
 };
-use tollgate_storage::{DeliveryError, KeyCheck, KeyTag, Store, deliver_copies, dynamic, key, replicated};
+use tollgate_storage::{DeliveryError, KeyCheck, Store, deliver_copies, dynamic, key, replicated};
 
 impl Policy {
     /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
     /// cache.
     pub(crate) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
-        let tag = with_key(|key| {
-            key::push_text(Some(id), key);
-            KeyTag::from_encoded(key)
-        });
-        store.prefetch_key(self.sources.records.decisions, tag);
+        store.prefetch_key(self.sources.records.decisions, routing::bytes_tag(id));
     }
 
     /// Stores a decision of this policy version in partition `home`, and records its ID.
@@ -187,6 +183,10 @@ impl<'a, 's> Partitions<'a, 's> {
 
     #[inline]
     fn position(&self, partition: usize) -> usize {
+        if self.ring.is_none() && partition == 0 {
+            return 0;
+        }
+
         let partition = partition as u16;
         self.held.position(partition).unwrap_or_else(|| restart_with(PartitionSet::one(partition)))
     }
@@ -218,16 +218,19 @@ impl<'a, 's> Partitions<'a, 's> {
         self.at(self.index_of(key))
     }
 
+    #[inline]
     pub fn store(&self, partition: usize) -> &Store {
         self.stores[self.position(partition)]
     }
 
+    #[inline]
     pub fn store_mut(&mut self, partition: usize) -> &mut Store {
         self.stores[self.position(partition)]
     }
 
     /// Returns the stores for evaluating an event in partition `home`. `all` must come from
     /// [`Partitions::held_stores`].
+    #[inline]
     pub fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
         debug_assert_eq!(all.len(), self.stores.len(), "the stores are not those of the held partitions");
         Stores {

@@ -13,7 +13,7 @@ use super::{
     },
     system_tables::Partitions,
 };
-use crate::model::{DecisionId, Policy, ResultColumns, decision_id, scaled_amount};
+use crate::model::{DecisionId, Evaluation, Policy, ResultColumns, Ruleset, decision_id, scaled_amount};
 use rustc_hash::FxHasher;
 use std::{
     borrow::Cow,
@@ -24,7 +24,7 @@ use std::{
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLayouts, TollgateRelabeled, TollgateTallies},
-    transaction::Outcome,
+    transaction::{Outcome, Tx},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
@@ -33,7 +33,7 @@ use tollgate_schema::{
     value::{Decimal, Value},
 };
 use tollgate_storage::{
-    Store, Timeline,
+    Store, Timeline, WriteError,
     dynamic::{self, RowChange},
 };
 
@@ -85,40 +85,96 @@ pub(super) fn record(
     tally(policy, store, decision, 1)
 }
 
+/// The hash of a result, from which its ID and those of its tallies are derived.
+#[derive(Clone)]
+pub(super) struct ResultHash(FxHasher);
+
+impl ResultHash {
+    #[inline]
+    pub(super) fn new(
+        policy: &Policy,
+        ruleset: Ruleset,
+        evaluation: &Evaluation<'_>,
+        shadow: Option<Ruleset>,
+    ) -> ResultHash {
+        let mut hasher = FxHasher::default();
+        (policy.layout.id, ruleset, &*evaluation.action, evaluation.reasons.joined()).hash(&mut hasher);
+        (evaluation.score, evaluation.coverage, shadow).hash(&mut hasher);
+        ResultHash(hasher)
+    }
+
+    /// Returns the ID of the result. Clearing the sign excludes the value that represents NULL.
+    #[inline]
+    pub(super) fn id(&self) -> i32 {
+        self.0.finish() as i32 & i32::MAX
+    }
+
+    /// Returns the ID of the tally that counts an event with this result.
+    #[inline]
+    pub(super) fn tally_id(&self, policy: &Policy, event: &[Value], decided_us: i64) -> i64 {
+        let mut hasher = self.0.clone();
+        let currency = policy.event.currency_of(event).unwrap_or_default();
+        (minute_of(decided_us), &*currency).hash(&mut hasher);
+        for position in missing(event) {
+            position.hash(&mut hasher);
+        }
+
+        hasher.finish() as i64 & i64::MAX
+    }
+}
+
+#[inline]
+fn minute_of(time_us: i64) -> i64 {
+    time_us - time_us.rem_euclid(MINUTE_US)
+}
+
+/// Returns the positions of an event's NULL values.
+#[inline]
+fn missing(event: &[Value]) -> impl Iterator<Item = usize> {
+    (0..event.len()).filter(|position| event[*position].is_null())
+}
+
+/// Returns `sum` plus `count` times the event's amount.
+#[inline]
+fn add_amount(policy: &Policy, sum: Decimal, event: &[Value], count: i64) -> Decimal {
+    let amount = policy.event.money.map_or(0, |money| scaled_amount(&event[money]));
+    let added = if count == 1 { amount } else { amount * i128::from(count) };
+    Decimal(sum.0.saturating_add(added).clamp(-AMOUNT_MAX, AMOUNT_MAX))
+}
+
+/// Adds an event to the tally `id` `count` times. Returns `false` if that tally does not exist.
+#[inline]
+pub(super) fn add_to_tally(
+    policy: &Policy,
+    mut tx: Tx<'_>,
+    id: i64,
+    event: &[Value],
+    count: i64,
+) -> Result<bool, WriteError> {
+    let Some(row) = tx.tollgate_tallies().find(id) else { return Ok(false) };
+    tx.tollgate_tallies().update_at(row, |tally| {
+        tally.set_decisions(tally.decisions() + count);
+        tally.set_amount(add_amount(policy, tally.amount(), event, count));
+    })?;
+
+    Ok(true)
+}
+
 /// Adds a decision to its tally `count` times, and returns the ID of its result. Does nothing and returns
 /// `None` if another result has that ID.
-#[inline]
-pub(super) fn tally(
+fn tally(
     policy: &Policy,
     store: &mut Store,
     decision: &StoredDecision<'_>,
     count: i64,
 ) -> Result<Option<i32>, Abort> {
-    let StoredDecision { evaluation, extras, event, .. } = decision;
-    let mut hasher = FxHasher::default();
-    (policy.layout.id, decision.ruleset, &*evaluation.action, evaluation.reasons.joined()).hash(&mut hasher);
-    (evaluation.score, evaluation.coverage, extras.shadow.as_ref().map(|it| it.ruleset)).hash(&mut hasher);
+    let &StoredDecision { ref evaluation, ref extras, ref event, ruleset, decided_us, .. } = decision;
+    let hash = ResultHash::new(policy, ruleset, evaluation, extras.shadow.as_ref().map(|it| it.ruleset));
+    let result = hash.id();
+    let id = hash.tally_id(policy, event, decided_us);
 
-    // Clearing the sign excludes the value that represents NULL.
-    let result = hasher.finish() as i32 & i32::MAX;
-    let at = decision.decided_us - decision.decided_us.rem_euclid(MINUTE_US);
-    let currency = policy.event.currency_of(event).unwrap_or_default();
-    let missing = || (0..event.len()).filter(|position| event[*position].is_null());
-    (at, &*currency).hash(&mut hasher);
-    missing().for_each(|position| position.hash(&mut hasher));
-
-    let id = hasher.finish() as i64 & i64::MAX;
-    let amount = policy.event.money.map_or(0, |money| scaled_amount(&event[money]));
-    let add =
-        |sum: i128| Decimal(sum.saturating_add(amount * i128::from(count)).clamp(-AMOUNT_MAX, AMOUNT_MAX));
     let tables = &policy.sources.system_tables;
-
-    let mut tx = tables.tx(store, decision.decided_us);
-    if let Some(row) = tx.tollgate_tallies().find(id) {
-        tx.tollgate_tallies().update_at(row, |tally| {
-            tally.set_decisions(tally.decisions() + count);
-            tally.set_amount(add(tally.amount().0));
-        })?;
+    if add_to_tally(policy, tables.tx(store, decided_us), id, event, count)? {
         return Ok(Some(result));
     }
 
@@ -128,17 +184,17 @@ pub(super) fn tally(
         return Ok(None);
     }
 
-    let missing = Vec::from_iter(missing().map(|position| policy.event.names[position].as_str()));
+    let missing = Vec::from_iter(missing(event).map(|position| policy.event.names[position].as_str()));
     tables.tx(store, decision.decided_us).tollgate_tallies().insert(TollgateTallies {
         id,
         decisions: count,
-        amount: add(0),
-        at,
+        amount: add_amount(policy, Decimal(0), event, count),
+        at: minute_of(decided_us),
         outcome: evaluation.outcome as i8,
         is_shadowed: extras.shadow.is_some().into(),
         policy: &policy.id.full_name,
         action: &evaluation.action,
-        currency: &currency,
+        currency: &policy.event.currency_of(event).unwrap_or_default(),
         missing: &missing.join("\n"),
     })?;
 

@@ -14,18 +14,15 @@ use tollgate_schema::{
 #[inline]
 pub fn insert(store: &mut Store, table: TableId, row: RowRef<'_>, now_us: i64) -> Result<(), WriteError> {
     if store.has_added_columns(table) {
-        return insert_extended(store, table, row, now_us);
+        let row = extended(store, table, row, now_us);
+        return store.insert(table, row.as_ref());
     }
     store.insert(table, row)
 }
 
+/// Completes a row of the generated code with the defaults of the columns that were added later.
 #[cold]
-fn insert_extended(
-    store: &mut Store,
-    table: TableId,
-    row: RowRef<'_>,
-    now_us: i64,
-) -> Result<(), WriteError> {
+pub fn extended(store: &Store, table: TableId, row: RowRef<'_>, now_us: i64) -> RowBuf {
     let def = store.catalog().table(table);
     let mut extended = row.to_buf();
 
@@ -38,7 +35,7 @@ fn insert_extended(
         }
     }
 
-    store.insert(table, extended.as_ref())
+    extended
 }
 
 /// Replaces a row.
