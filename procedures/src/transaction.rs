@@ -68,6 +68,8 @@ pub struct Tx<'a> {
     pub decision: Decision,
     /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
     pub decision_id: Option<[u8; 16]>,
+    /// The number of events that policies have decided. See [`AnyTx::decision_time_us`].
+    pub policy_decisions: u32,
     interrupt: &'a Interrupt,
     /// The number that identifies this transaction to `interrupt`.
     number: u64,
@@ -92,6 +94,7 @@ impl<'a> Tx<'a> {
             seed,
             decision,
             decision_id: None,
+            policy_decisions: 0,
             interrupt,
             number,
             policies: &[],
@@ -201,6 +204,8 @@ pub struct MultiTx<'a> {
     pub decision: Decision,
     /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
     pub decision_id: Option<[u8; 16]>,
+    /// The number of events that policies have decided. See [`AnyTx::decision_time_us`].
+    pub policy_decisions: u32,
     interrupt: &'a Interrupt,
     number: u64,
     pub(crate) policies: &'a [CalledPolicy],
@@ -229,6 +234,7 @@ impl<'a> MultiTx<'a> {
             seed,
             decision,
             decision_id: None,
+            policy_decisions: 0,
             interrupt,
             number: u64::MAX,
             policies: &[],
@@ -380,6 +386,19 @@ impl<'a> AnyTx<'_, 'a> {
         }
     }
 
+    /// Returns the timestamp of the next policy decision, which is one microsecond after the previous one.
+    ///
+    /// Replays order decisions by their timestamps, and derive IDs from them, so no two may be equal. The
+    /// partitions' next transaction must be later than all of them.
+    #[inline]
+    pub fn decision_time_us(&self) -> i64 {
+        let earlier = match self {
+            AnyTx::Single(tx) => tx.policy_decisions,
+            AnyTx::Multi(tx) => tx.policy_decisions,
+        };
+        self.now_us() + i64::from(earlier)
+    }
+
     /// Returns [`Tx::decision_id`].
     #[inline]
     pub fn decision_id(&self) -> Option<[u8; 16]> {
@@ -407,12 +426,14 @@ impl<'a> AnyTx<'_, 'a> {
         }
     }
 
-    /// Records the transaction's decision.
+    /// Records a policy's decision as that of the transaction.
     #[inline]
     pub fn decided(&mut self, decision: Decision) {
-        match self {
-            AnyTx::Single(tx) => tx.decision = decision,
-            AnyTx::Multi(tx) => tx.decision = decision,
-        }
+        let (last, count) = match self {
+            AnyTx::Single(tx) => (&mut tx.decision, &mut tx.policy_decisions),
+            AnyTx::Multi(tx) => (&mut tx.decision, &mut tx.policy_decisions),
+        };
+        *last = decision;
+        *count += 1;
     }
 }

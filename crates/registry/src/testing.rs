@@ -404,20 +404,22 @@ impl Database {
         let mut results = Results::new(&mut tables);
         let mut statistics = PendingStatistics::default();
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            match &procedure.code {
+            let (outcome, policy_decisions) = match &procedure.code {
                 Code::Single(code) => {
                     let home = held.position(home).expect("the home partition is held");
                     let tx = Tx::new(stores[home], &registered.tables, now_us, seed);
                     let mut tx = tx.with_policies(&registered.callees).counting_in(&mut statistics);
-                    code(&mut tx, parameters, &mut results)
+                    (code(&mut tx, parameters, &mut results), tx.policy_decisions)
                 }
                 Code::Multi(code) => {
                     let stores = stores.iter_mut().map(|store| &mut **store).collect();
                     let tx = MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed).holding(held);
                     let mut tx = tx.with_policies(&registered.callees).counting_in(&mut statistics);
-                    code(&mut tx, parameters, &mut results)
+                    (code(&mut tx, parameters, &mut results), tx.policy_decisions)
                 }
-            }?;
+            };
+            outcome?;
+            self.last_us = now_us + i64::from(policy_decisions.saturating_sub(1));
 
             deliver_copies(&mut stores).map_err(|error| match error {
                 DeliveryError::Missing(partitions) => restart_with(partitions.into_iter().collect()),

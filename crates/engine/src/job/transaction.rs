@@ -299,7 +299,7 @@ impl Job {
         let running = &*self.running;
 
         // A panic in one procedure must not take down the partition.
-        let (outcome, decision) = match (&registered.procedure.code, request.call.target) {
+        let (outcome, decision, policy_decisions) = match (&registered.procedure.code, request.call.target) {
             (Code::Single(code), Target::Partition(id)) => {
                 let store = self.partitions[usize::from(id)].as_mut().expect("it is in scope").store_mut();
                 guard(store, WriteScope::One);
@@ -312,6 +312,7 @@ impl Job {
                 tx.decision_id = request.decision_id;
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
+                let policy_decisions = tx.policy_decisions;
 
                 if registered.procedure.read_only
                     && store.mark() != savepoint
@@ -320,7 +321,7 @@ impl Job {
                     outcome = Ok(Err(Abort::Internal("a read-only procedure attempted a write".to_string())));
                 }
 
-                (outcome, decision)
+                (outcome, decision, policy_decisions)
             }
             (Code::Multi(code), Target::All) => {
                 let mut stores = stores(&mut self.partitions, scope);
@@ -337,7 +338,7 @@ impl Job {
                     .counting_in(&mut self.statistics);
                 tx.decision_id = request.decision_id;
                 let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
-                (outcome, tx.decision())
+                (outcome, tx.decision(), tx.policy_decisions)
             }
             _ => unreachable!("the router derives a call's target from its procedure"),
         };
@@ -345,6 +346,11 @@ impl Job {
         running.finish();
         let tables = results.tables();
         let text = results.app_status_text;
+
+        // Each further decision has used another microsecond (invariant 5).
+        if policy_decisions > 1 {
+            self.next_timestamp_us(scope, time_us + i64::from(policy_decisions - 1));
+        }
 
         // Remove the guards before any early return, or they would apply to later work.
         let mut violation = None;

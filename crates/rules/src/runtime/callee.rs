@@ -138,7 +138,7 @@ impl PolicyCallee {
         mut values: Vec<Value>,
     ) -> Result<Event, Abort> {
         let Policy { event: event_table, trigger, .. } = &*self.policy;
-        let now_us = tx.now_us();
+        let now_us = tx.decision_time_us();
 
         values.clear();
         match event {
@@ -269,7 +269,7 @@ impl Callee for PolicyCallee {
         event: EventRef<'_>,
         refusal: Option<&'static str>,
     ) -> Result<PolicyDecision<'p>, Abort> {
-        let now_us = tx.now_us();
+        let now_us = tx.decision_time_us();
         let extended;
         let event = match event {
             EventRef::Row(table, _) if table != self.policy.event.table => {

@@ -183,12 +183,8 @@ pub(super) fn decide<'p, T>(
         decided.decision.extras.reference = Some(unflagged::reference(policy, &decided.decision));
     }
     if result.is_none() && id.is_none() {
-        // The row must lead to its decision, unless the transaction has decided an equal event before.
+        // The row must lead to its decision.
         decided.id = unflagged::derived_id(policy, &decided.decision);
-        if policy.decision_row(partitions.store(home), &decided.id).is_some() {
-            decided.id = new_id(policy, tx, home);
-            partitions = Partitions::of(tx, &policy.sources);
-        }
     }
 
     let columns = OtherColumns { given: row, result };
@@ -522,6 +518,7 @@ pub(super) fn count(
     debug_assert!(hits.is_sorted_by(|left, right| left < right), "each rule matches once, in order");
 
     let outcome = evaluation.outcome;
+    let decided_us = tx.decision_time_us();
     tx.decided(Decision {
         outcome,
         // Convert from percent to per mille.
@@ -529,7 +526,6 @@ pub(super) fn count(
         hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
     });
 
-    let decided_us = tx.now_us();
     if let Some(statistics) = tx.statistics() {
         let customer = if hits.is_empty() { None } else { policy.customer(event).cloned() };
         let hits = if hits.is_empty() { SmallVec::new() } else { SmallVec::from_slice(hits) };

@@ -84,7 +84,7 @@ impl FastPath {
         refusal: Option<&'static str>,
     ) -> Result<Option<PolicyDecision<'_>>, Abort> {
         let policy = &self.policy;
-        let now_us = tx.now_us();
+        let now_us = AnyTx::Single(tx).decision_time_us();
         let mut event = Values::new();
         let Some(at_us) = self.read(row, now_us, &mut event) else { return Ok(None) };
 

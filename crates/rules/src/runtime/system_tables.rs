@@ -149,16 +149,16 @@ impl<'a, 's> Partitions<'a, 's> {
         }
     }
 
-    /// Returns the partitions of either kind of transaction.
+    /// Returns the partitions of either kind of transaction, at the time of its next decision.
     #[inline]
     pub(super) fn of(tx: &'a mut AnyTx<'_, 's>, sources: &'a DataSources) -> Self {
+        let now_us = tx.decision_time_us();
         match tx {
             AnyTx::Single(tx) => {
-                let now_us = tx.now_us();
                 let checkpoint = tx.checkpoint();
                 Partitions::one(tx.held_stores(), sources, now_us, checkpoint)
             }
-            AnyTx::Multi(tx) => Partitions::all(tx, sources),
+            AnyTx::Multi(tx) => Partitions { now_us, ..Partitions::all(tx, sources) },
         }
     }
 

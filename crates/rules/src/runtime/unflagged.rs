@@ -339,7 +339,7 @@ impl<'a> EventRows<'a> {
         let path = self.policy.event_path(store.catalog(), 0)?;
         let mut found = None;
 
-        // The last visit is that of the row that was inserted first, which is the one with the derived ID.
+        // A row that a procedure inserted later in the same transaction is visited before the decided one.
         Timeline { stores: &[store], table: event.table, index: path.index, key }.visit(
             at_us..=at_us,
             |row| {
