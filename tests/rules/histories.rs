@@ -8,6 +8,7 @@ use crate::support::{
     wait,
 };
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 use tollgate_rules::bundled::TRANSIT;
 
 const MINUTE_MS: i64 = 60_000;
@@ -219,4 +220,45 @@ fn event_without_an_id_links_to_its_decision_only_with_server_time() {
 
     let explained = get(&server, &format!("decisions/{}", text(&events[0], "id")));
     assert_eq!((&explained["sentence"], &events[1]["id"]), (&json!("REJECT: Seven."), &Json::Null));
+}
+
+#[test]
+fn decisions_of_one_transaction_are_distinct() {
+    let server = Server::start();
+    let schema = "
+        CREATE TABLE visits (who INTEGER NOT NULL, at TIMESTAMP NOT NULL,
+            tollgate_arrival TIMESTAMP DEFAULT NOW HIDDEN, tollgate_result INTEGER HIDDEN);
+        PARTITION TABLE visits ON COLUMN who; CREATE INDEX of_who ON visits (who, at);";
+    let policy = r#"
+        policy = "visit"
+        event = { table = "visits", time = "at", time_mode = "replay", store = "flagged" }
+        entities = { guest = "who" }
+        rule = [{ name = "many", when = 'guest.visits.around("1h").size() >= 3', action = "REJECT" }]
+        otherwise = { action = "ACCEPT" }"#;
+    deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+
+    let procedure = "
+        CREATE PROCEDURE five(p_who INTEGER, p_at TIMESTAMP) LANGUAGE plpgsql AS $$
+        BEGIN
+            FOR i IN 1..5 LOOP
+                PERFORM visits.visit(p_who, p_at);
+            END LOOP;
+        END $$";
+    call(&server, "@AdHoc", json!([procedure]));
+    call(&server, "five", json!([7, MORNING_MS * 1000]));
+
+    let events = &get(&server, "decisions/about/7")["histories"][0]["events"];
+    assert_eq!(pluck(events, "outcome"), ["reject", "reject", "accept", "accept", "accept"]);
+
+    let ids = BTreeSet::from_iter(events.as_array().expect("events").iter().map(|event| text(event, "id")));
+    assert_eq!(ids.len(), 5, "{ids:?}");
+    for id in ids {
+        let explained = get(&server, &format!("decisions/{id}"));
+        assert!(explained["id"] == id && explained["judged_otherwise"] != true, "{explained}");
+    }
+
+    // No index yields all accepted events, and a file cannot say that it lacks them.
+    let export = |query: &str| http::get(server.http, &format!("/api/v1/decisions/export{query}")).unwrap();
+    assert_eq!(export("").status, 400);
+    assert_eq!(export("?entity=7").body.lines().count(), 1 + 5);
 }

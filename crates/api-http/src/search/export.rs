@@ -65,6 +65,11 @@ async fn export_decisions(
         ));
     }
 
+    let search = Search::new(context, filter.clone(), None);
+    if let Some(warning) = search.warnings().first() {
+        return Err(invalid("entity", format!("{warning}, or export only flagged ones with 'outcome'")));
+    }
+
     // An export copies decisions in bulk, so it is audited even if it is masked.
     caller.audit_personal_read(AUDIT_SOURCE);
 
@@ -76,7 +81,6 @@ async fn export_decisions(
         .collect();
 
     // An error in the first page can still determine the status.
-    let search = Search::new(context, filter, None);
     let first =
         Export { search, caller, request: request::current(), entities, minor_units }.next(head).await?;
     let headers = [

@@ -59,7 +59,8 @@ impl Search {
 
         let warning = |policy: &Arc<Policy>| {
             format!(
-                "{} stores only flagged decisions; to find the others, filter by an indexed entity",
+                "{} stores only flagged decisions; to find the others, filter by the 'entity' and \
+                 'entity_type' of an indexed entity",
                 policy.id.full_name
             )
         };

@@ -2,7 +2,7 @@
 //! time.
 
 use super::{
-    filter::Filter,
+    filter::{EARLIEST_US, Filter, LATEST_US},
     merge::{Hit, Matches, Position, Probe},
     partition::LOOKUP_WORK,
 };
@@ -39,12 +39,23 @@ impl Filter {
     /// Returns whether an index leads to the unflagged decisions that match.
     pub fn can_search_unflagged(&self, policy: &Policy, catalog: &Catalog) -> bool {
         let keys = self.entity.as_ref().map(|entity| entity.keys(policy));
-        match keys.as_deref() {
-            Some([]) => true,
-            Some([(entity, _)]) if policy.event_path(catalog, *entity).is_some() => true,
-            _ => time_index(policy, catalog).is_some(),
-        }
+        keys.is_some_and(|keys| entity_timelines(policy, catalog, &keys).is_some())
+            || time_index(policy, catalog).is_some()
     }
+
+    /// Returns whether a search finds events that are dated in the future. A poll for recent decisions would
+    /// return them again and again.
+    fn includes_future(&self) -> bool {
+        self.to_us < LATEST_US || self.entity.is_some() && self.from_us == EARLIEST_US
+    }
+}
+
+/// An index, or `None` for the primary key, and a value of its first column.
+type TimelineKey = (Option<usize>, Value);
+
+/// Returns the timeline of each entity's key, or `None` if an entity has no index.
+fn entity_timelines(policy: &Policy, catalog: &Catalog, keys: &[(usize, Value)]) -> Option<Vec<TimelineKey>> {
+    keys.iter().map(|(entity, key)| Some((policy.event_path(catalog, *entity)?.index, key.clone()))).collect()
 }
 
 /// Returns an index on a column with few values and the event time, which yields all events in time order.
@@ -60,18 +71,22 @@ fn time_index(policy: &Policy, catalog: &Catalog) -> Option<usize> {
 
 pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<Matches, Abort> {
     let policy = events.policy;
-    let times = probe.times(now_us);
+    let times = probe.times(if probe.filter.includes_future() { LATEST_US } else { now_us });
     let mut found = Matches { read_us: now_us, ..Matches::default() };
     let Some(search) = Search::new(events, probe) else { return Ok(found) };
-    let Some((index, keys)) = search.timelines() else { return Ok(found) };
+    let by_entity =
+        search.keys.as_ref().and_then(|keys| entity_timelines(policy, events.store.catalog(), keys));
+    let is_by_entity = by_entity.is_some();
+    let Some(timelines) = by_entity.or_else(|| search.all_timelines()) else { return Ok(found) };
     let stores = &[events.store];
     let policy_hash = u128::from_be_bytes(decision_id(&policy.id.full_name, ""));
 
     // Each timeline is queued under an upper bound on the time of its next event.
-    let mut queue = BinaryHeap::from_iter((0..keys.len()).map(|number| (times.end - 1, number)));
+    let mut queue = BinaryHeap::from_iter((0..timelines.len()).map(|number| (times.end - 1, number)));
     while let Some((at_us, number)) = queue.pop().filter(|(at_us, _)| *at_us >= times.start) {
+        let (index, key) = &timelines[number];
         let mut ties = Vec::new();
-        Timeline { stores, table: policy.event.table, index, key: &keys[number] }.visit(
+        Timeline { stores, table: policy.event.table, index: *index, key }.visit(
             times.start..=at_us,
             |row| {
                 let time_us = events.time_of(row);
@@ -86,14 +101,20 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
 
         for (ordinal, row) in ties.into_iter().rev().enumerate().rev() {
             // Cursors are not masked, so a position must not derive from the event's key.
-            let source = keys[number].as_integer().filter(|_| search.keys.is_none()).unwrap_or(number as i64);
+            let source = key.as_integer().filter(|_| search.keys.is_none()).unwrap_or(number as i64);
             let id = (policy_hash << 64 | u128::from(source as u32) << 32 | ordinal as u128).to_be_bytes();
             let position = Position { at_us, id, partition: probe.partition };
             if position >= probe.before {
                 continue;
             }
 
-            search.check(position, row, &mut found)?;
+            // An event with the key in several entities is in several timelines, and counts in the first.
+            let matched = search.keys.as_ref().map(|keys| search.first_match(keys, row));
+            found.work += 2;
+            if matched.is_none_or(|first| first.is_some_and(|first| !is_by_entity || first == number)) {
+                search.check(position, row, &mut found)?;
+            }
+
             if found.hits.len() >= probe.limit as usize || found.work >= probe.work {
                 return Ok(Matches { frontier: Some(position), ..found });
             }
@@ -122,15 +143,9 @@ impl<'a> Search<'a> {
         can_match.then_some(Search { events, rows: events.rows.as_ref()?, probe, keys })
     }
 
-    /// Returns the index and the keys whose timelines contain all matches.
-    fn timelines(&self) -> Option<(Option<usize>, Vec<Value>)> {
+    /// Returns timelines that contain all events.
+    fn all_timelines(&self) -> Option<Vec<TimelineKey>> {
         let Events { store, policy, .. } = *self.events;
-        if let Some([(entity, key)]) = self.keys.as_deref()
-            && let Some(path) = policy.event_path(store.catalog(), *entity)
-        {
-            return Some((path.index, vec![key.clone()]));
-        }
-
         let index = time_index(policy, store.catalog())?;
         let table = store.catalog().table(policy.event.table);
         let column = table.indexes[index].columns[0];
@@ -147,24 +162,22 @@ impl<'a> Search<'a> {
             let Some(row) = store.index_range(policy.event.table, index, from, Bound::Unbounded).next()
             else {
                 keys.sort_by_key(|key| key.as_integer().map(|number| number as u32));
-                return Some((Some(index), keys));
+                return Some(keys.into_iter().map(|key| (Some(index), key)).collect());
             };
             keys.push(column_value(table, row, column));
         }
     }
 
+    /// Returns the position of the first of `keys` that an event has.
+    fn first_match(&self, keys: &[(usize, Value)], row: RowRef<'_>) -> Option<usize> {
+        keys.iter().position(|(entity, key)| {
+            let source = ColumnSource::Value(self.events.policy.sources.entities[*entity].value);
+            self.events.column(row, source).as_ref() == Some(key)
+        })
+    }
+
     fn check(&self, position: Position, row: RowRef<'_>, found: &mut Matches) -> Result<(), Abort> {
         let Events { policy, store, reader, .. } = *self.events;
-        let has_key = |(entity, key): &(usize, Value)| {
-            let source = ColumnSource::Value(policy.sources.entities[*entity].value);
-            self.events.column(row, source).as_ref() == Some(key)
-        };
-
-        found.work += 2;
-        if self.keys.as_ref().is_some_and(|keys| !keys.iter().any(has_key)) {
-            return Ok(());
-        }
-
         let Some(decision) = self.rows.decision(row, store)? else { return Ok(()) };
         if decision.pack != policy.id.pack || decision.policy != policy.id.name {
             return Ok(());

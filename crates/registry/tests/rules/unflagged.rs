@@ -11,9 +11,10 @@ use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};
 use tollgate_casework::{
     histories::EventFind,
     search::{
-        cells,
-        filter::Filter,
+        EventSearch, cells,
+        filter::{EntityFilter, Filter, LATEST_US},
         indexer::IndexStep,
+        merge::{Position, Probe},
         totals::{TotalsQuery, TotalsRead},
     },
 };
@@ -206,6 +207,32 @@ fn storing_only_flagged_decisions_changes_no_result() {
         let differing = events.iter().filter(|event| event.has_different_outcome).count();
         assert!(events.len() > 40 && differing == 0, "{differing} of {} with seed {seed}", events.len());
     }
+}
+
+#[test]
+fn search_finds_an_unflagged_event_once_by_any_of_its_entities() {
+    let Harness(mut database) = start(&pays("flagged", "buyer", 9));
+    for (id, card, shop, minutes) in
+        [(1, 7, 1, -3), (2, 1, 7, -2), (3, 7, 7, -1), (4, 2, 2, -1), (5, 7, 2, 2)]
+    {
+        let at = Value::Timestamp(database.now_us + minutes * MINUTE_US);
+        database.call("pay", (id, card, shop, at, 5)).unwrap();
+    }
+
+    let entities = vec!["p.pay.buyer".into(), "p.pay.seller".into()];
+    let filter = Filter { entity: Some(EntityFilter { key: "7".into(), entities }), ..Filter::default() };
+    let mut count = |filter: &Filter| -> usize {
+        let hits = (0..4).map(|partition| {
+            let before = Position::start_of(LATEST_US);
+            let probe = Probe { filter: filter.clone(), partition, before, limit: 9, work: 1 << 20 };
+            let search = EventSearch { policy: policy_name(), probe };
+            database.call_system_in(partition.into(), &search).unwrap().hits.len()
+        });
+        hits.sum()
+    };
+
+    assert_eq!(count(&filter), 4);
+    assert_eq!(count(&Filter { from_us: 0, ..filter }), 3, "a poll omits the event in the future");
 }
 
 /// Runs random taps and exits, of which many are late, and returns the number of fraudulent taps.
