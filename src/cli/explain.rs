@@ -64,6 +64,11 @@ fn text(explanation: &DecisionExplanation) -> String {
     if let Some(reason) = &explanation.unexplained {
         text += &format!("\nrule details are no longer available: {}\n", cell(reason));
     }
+    if explanation.judged_otherwise == Some(true) {
+        text += "\nthe decision was not stored, and the active rules give a different result:\n";
+    } else if explanation.judged_again == Some(true) {
+        text += "\nthe decision was not stored, so its event was reevaluated with the active rules\n";
+    }
     text += &rules(explanation);
 
     if !explanation.features.is_empty() {

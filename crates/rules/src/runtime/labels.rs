@@ -267,8 +267,9 @@ pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort>
     }
 
     let key = name.map_or("`label`".to_string(), |name| format!("later = [\"{name}\"]"));
+    let id = if policy.event.is_identified() { "" } else { "`id` and " };
     Err(Abort::user(format!(
-        "cannot label events of {}: its [event] must set `id` and {key}",
+        "cannot label events of {}: its [event] must set {id}{key}",
         policy.id.full_name
     )))
 }

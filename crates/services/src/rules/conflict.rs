@@ -105,5 +105,13 @@ fn describe_deployment(line: &Deployment) -> String {
 fn describe_difference(Difference { file, key, before, after }: &Difference) -> String {
     let before = before.as_deref().unwrap_or("(absent)");
     let after = after.as_deref().unwrap_or("(absent)");
-    format!("{file} {key}: {before:.60} -> {after:.60}")
+
+    // Long values are truncated, so start shortly before the point at which they differ.
+    let common = before.chars().zip(after.chars()).take_while(|(left, right)| left == right).count();
+    let skipped = if common > 40 { common - 20 } else { 0 };
+    let excerpt = |text: &str| {
+        let ellipsis = if skipped > 0 { "..." } else { "" };
+        String::from_iter(ellipsis.chars().chain(text.chars().skip(skipped).take(60)))
+    };
+    format!("{file} {key}: {} -> {}", excerpt(before), excerpt(after))
 }
