@@ -244,7 +244,7 @@ fn decisions_of_one_transaction_are_distinct() {
                 PERFORM visits.visit(p_who, p_at);
             END LOOP;
         END $$";
-    call(&server, "@AdHoc", json!([procedure]));
+    server.post_ok("/api/v1/sql", &json!({ "sql": procedure }));
     call(&server, "five", json!([7, MORNING_MS * 1000]));
 
     let events = &get(&server, "decisions/about/7")["histories"][0]["events"];

@@ -204,26 +204,18 @@ fn personal_values_cannot_be_read_searched_or_summed() {
 fn taps_with_equal_times_are_paged_and_exported() {
     let server = Server::with(&Settings::default());
     line::load(&server);
-    let time_us = |number: i64| (MORNING_MS + number / 100) * 1000;
-    let rows: Vec<_> = (0..900)
-        .map(|number| {
-            let time = tollgate_schema::timestamp::Display(time_us(number));
-            format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
-        })
-        .collect();
+    let time_ms = |number: i64| MORNING_MS + number / 100;
+    for number in 0..900 {
+        // The cards are unknown, so the taps are refused and have no stored decision.
+        let parameters = json!([number % 40, time_ms(number), 1 + number % 3, 1, 0]);
+        server.post_ok("/api/v1/procedures/ValidateEntry", &json!({ "parameters": parameters }));
+    }
 
-    post_as_admin(
-        &server,
-        "sql",
-        json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }),
-    );
-
-    let range = format!("from={}&to={}", iso(time_us(100)), iso(time_us(700)));
+    let range = format!("from={}&to={}", iso(time_ms(100) * 1000), iso(time_ms(700) * 1000));
     let ids = search(&server, &format!("{range}&limit=37"), "id");
     assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);
     assert_eq!(Vec::from_iter(export(&server, "admin", &range).iter().map(|row| &row[0])), ids);
     assert_eq!(search(&server, &format!("{range}&entity=7&limit=2"), "id").len(), 15);
-    assert_eq!(totals(&server, &format!("{range}&policy=entry_fraud"))[0]["count"], 900);
 }
 
 #[test]

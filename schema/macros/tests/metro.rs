@@ -185,7 +185,7 @@ fn composite_primary_key() {
 #[test]
 fn history_row_is_deleted_by_value() {
     let mut tx = transaction();
-    let event = CardEvents { card_id: 1, date_time: 5, ..Default::default() };
+    let event = CardEvents { card_id: 1, date_time: 5, tollgate_arrival: Some(6), ..Default::default() };
     tx.card_events().insert(event).unwrap();
     assert_eq!(tx.card_events().delete(CardEvents { date_time: 6, ..event }), Ok(false));
     assert_eq!(tx.card_events().delete(event), Ok(true));

@@ -633,10 +633,7 @@ fn change_that_would_break_a_policy_is_rejected() {
 
     let conflicting = PackDef { name: "metro".to_string(), ..pack("transit") };
     let found = check_pack(&registry, &conflicting).map(drop).unwrap_err();
-    assert!(
-        found[0].message.starts_with("ValidateEntry already uses the rules of pack transit"),
-        "{found:?}"
-    );
+    assert!(found[0].message.starts_with("duplicate procedure name entry_fraud"), "{found:?}");
     assert!(check_pack(&registry, &pack("transit")).is_ok());
 }
 

@@ -276,7 +276,7 @@ mod tests {
         let registry = tollgate_metro::registry();
         let nothing = Counters::new(registry.procedures().len());
         let found = procedures(&registry, &nothing, &ShortProcedures::new(&registry));
-        let [entry] = &found[..] else { panic!("one procedure has rules: {found:?}") };
+        let [entry, _] = &found[..] else { panic!("the policy and its caller have rules: {found:?}") };
         let rules: Vec<&str> = entry.rules.iter().map(|rule| rule.rule.as_str()).collect();
         assert_eq!(rules, ["double_tap", "many_stations", "many_entries"]);
         assert_eq!((entry.name.as_str(), entry.calls()), ("ValidateEntry", 0));

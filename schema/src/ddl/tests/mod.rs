@@ -45,7 +45,7 @@ fn metro() {
     assert_eq!(kind("fraud"), TableKind::Stream { key: vec![0], topic: Some("FRAUD".to_owned()) });
 
     let events = catalog.table(catalog.find("card_events").unwrap());
-    assert_eq!((events.layout.fixed_width, events.layout.tail_columns), (24, 0));
+    assert_eq!((events.layout.fixed_width, events.layout.tail_columns), (37, 0));
 
     let procedures: Vec<&str> = catalog.procedures.iter().map(|procedure| procedure.name.as_str()).collect();
     assert_eq!(procedures, ["ValidateEntry", "ProcessExit", "RechargeCard"]);
