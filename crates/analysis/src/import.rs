@@ -6,7 +6,7 @@
 
 use crate::mapping::{ColumnMapping, PastEvent, is_read};
 use bytes::Bytes;
-use std::{borrow::Cow, fmt::Write as _};
+use std::{borrow::Cow, collections::BTreeMap, fmt::Write as _};
 use tollgate_casework::search::indexer;
 use tollgate_cel::{NoData, budget};
 use tollgate_procedures::{
@@ -273,9 +273,15 @@ fn import(
     let mut partitions = Partitions::all(tx, &policy.sources);
     let mut horizon = Horizon::NONE;
     let mut results = Vec::with_capacity(call.events.len());
+    let mut stored = BTreeMap::<usize, Vec<DecisionId>>::new();
     for (position, event) in (0..).zip(&call.events) {
-        let result =
-            partitions.with_savepoint(|all| import_event(policy, all, event, position, &mut horizon));
+        let result = partitions.with_savepoint(|all| {
+            let (home, result) = import_event(policy, all, event, position, &mut horizon)?;
+            if matches!(result.status, RowStatus::Imported | RowStatus::Adopted) {
+                stored.entry(home).or_default().push(event.decision_id(&policy.event));
+            }
+            Ok::<_, Abort>(result)
+        });
         results.push(result.unwrap_or_else(|error| RowResult {
             status: RowStatus::Rejected,
             is_labeled: false,
@@ -283,17 +289,22 @@ fn import(
         }));
     }
 
+    for (home, ids) in stored {
+        indexer::count_imports(policies, &mut partitions.at(home), &ids)?;
+    }
+
     horizon.store(&policy.event.table_name, &mut partitions)?;
     Ok(Some(results))
 }
 
+/// Returns the event's partition and the result.
 fn import_event(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     event: &ImportedEvent,
     position: i32,
     horizon: &mut Horizon,
-) -> Result<RowResult, Abort> {
+) -> Result<(usize, RowResult), Abort> {
     let table = &policy.event;
     let now_us = partitions.now_us;
     let mut decision = StoredDecision::read(&event.decision)?;
@@ -315,18 +326,15 @@ fn import_event(
             None => None,
         };
 
-        return Ok(RowResult {
-            status: RowStatus::Duplicate,
-            is_labeled: is_labeled == Some(true),
-            error: None,
-        });
+        let is_labeled = is_labeled == Some(true);
+        return Ok((home, RowResult { status: RowStatus::Duplicate, is_labeled, error: None }));
     }
 
     let base_us = retention::base_us(policy, &decision);
     if table.ttl.as_ref().is_some_and(|ttl| base_us.saturating_add(ttl.period_us) <= now_us) {
         let error =
             format!("the event is older than the TTL of {}; raise or remove the TTL", table.table_name);
-        return Ok(RowResult { status: RowStatus::Expired, is_labeled: false, error: Some(error) });
+        return Ok((home, RowResult { status: RowStatus::Expired, is_labeled: false, error: Some(error) }));
     }
 
     if let Some(known_us) = event.known_us {
@@ -359,7 +367,7 @@ fn import_event(
     indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
 
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };
-    Ok(RowResult { status, is_labeled: event.label.is_some(), error: None })
+    Ok((home, RowResult { status, is_labeled: event.label.is_some(), error: None }))
 }
 
 /// Returns the label column and the record to log, if the event has a label.

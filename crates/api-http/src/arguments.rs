@@ -105,7 +105,7 @@ pub fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
 /// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
 pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>> {
     let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
-    let known = || Outcome::ALL.into_iter().skip(1);
+    let known = || Outcome::ALL.into_iter();
     let outcome = |word: &str| {
         known().find(|outcome| outcome_name(*outcome) == word).ok_or_else(|| {
             let known = known().map(outcome_name).collect::<Vec<_>>().join(", ");

@@ -149,14 +149,10 @@ impl Cells {
         *total_amount = total_amount.saturating_add(amount);
     }
 
-    /// Adds a decision to its minute `count` times. Imported events are not counted.
+    /// Adds a decision to its minute `count` times.
     pub(super) fn count(&mut self, entry: &Entry<'_>, is_fraud: Option<bool>, count: i64) {
         let outline = &entry.outline;
         let event = entry.policy.map(|policy| &policy.event);
-        if outline.is_imported {
-            return;
-        }
-
         let value = |position: usize| outline.value(event?, position)?.to_value();
         let amount = event
             .and_then(|event| value(event.money?))
@@ -188,6 +184,8 @@ impl Cells {
             add(Measure::Rule, rule);
         }
 
+        // Missing fields indicate a fault in a live integration, which a file is not.
+        let event = event.filter(|_| !outline.is_imported);
         for (index, field) in event.into_iter().flat_map(|event| outline.missing_fields(event)).enumerate() {
             add(Measure::MissingField, field);
             if index == 0 {

@@ -25,7 +25,7 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     model::DecisionId,
-    runtime::{retention, system_tables::id_of},
+    runtime::{retention, stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{Store, tier::Direction};
@@ -130,7 +130,8 @@ pub fn count_before_delete(policies: &Policies, tx: &mut Tx<'_>, id: &DecisionId
     let partition = Partition::new(tx);
     let Some(row) = partition.decision(id) else { return Ok(()) };
     let decision = DecisionRow(row.row());
-    let is_counted = decision.at() < partition.progress().watermark_us;
+    let is_counted = decision.at() < partition.progress().watermark_us
+        || DecisionHeader::from_row(decision, partition.store)?.extras()?.import.is_some();
     let counted_label =
         tx.read().tollgate_relabeled().get(id, decision.at()).map(|change| change.was_fraud());
     if is_counted && counted_label.is_none() {
@@ -176,6 +177,19 @@ fn dequeue(tx: &mut Tx<'_>, changes: &[ChangeKey]) -> Result<(), Abort> {
         tx.tollgate_relabeled().delete(id, *at_us)?;
     }
     Ok(())
+}
+
+/// Adds imported events to the totals. Their times can be before the watermark, so no step counts them.
+pub fn count_imports(policies: &Policies, tx: &mut Tx<'_>, ids: &[DecisionId]) -> Result<(), Abort> {
+    let partition = Partition::new(tx);
+    let mut cells = Cells::default();
+    for row in ids.iter().filter_map(|id| partition.decision(id)) {
+        let mut entry = partition.entry(policies, DecisionRow(row.row()))?;
+        entry.load_label(partition.store)?;
+        cells.count(&entry, entry.is_fraud(), 1);
+    }
+
+    totals::store_minutes(tx, &cells)
 }
 
 /// Notifies the indexer of an imported event, whose time can be before the watermark.
@@ -240,7 +254,8 @@ impl<'a> Fold<'a> {
             let is_tie = row.at() < end_us;
             let limit = if is_tie { work_max * TIES_FACTOR } else { work_max };
             if work >= limit {
-                // Only imports have this many equal timestamps. They are not counted, and searches scan them.
+                // Only imports have this many equal timestamps. They are already counted, and searches
+                // scan them.
                 if let Some(block) = self.blocks.last_mut() {
                     block.terms.is_saturated = is_tie;
                 }
@@ -248,18 +263,24 @@ impl<'a> Fold<'a> {
             }
 
             let mut entry = partition.entry(self.policies, row)?;
-            let may_have_label = if entry.outline.is_imported {
-                self.block_size.is_some()
-            } else {
-                row.at() < tracked_us || partition.is_relabeled(row)
-            };
+            let is_imported = entry.outline.is_imported;
+            let counted_label = partition.label_before_change(row);
+            let may_have_label = counted_label.is_some()
+                || if is_imported { self.block_size.is_some() } else { row.at() < tracked_us };
 
             work += 1;
             if may_have_label {
                 work += entry.load_label(partition.store)?;
             }
 
-            self.cells.count(&entry, entry.is_fraud(), 1);
+            // An import has counted its event with the label that it had then.
+            if let Some(was_fraud) = counted_label.filter(|_| is_imported) {
+                self.cells.count(&entry, was_fraud, -1);
+            }
+            if !is_imported || counted_label.is_some() {
+                self.cells.count(&entry, entry.is_fraud(), 1);
+            }
+
             if let Some(size) = self.block_size {
                 if row.at() / MINUTE_US != end_us / MINUTE_US {
                     work += LOOKUP_WORK;
@@ -276,7 +297,7 @@ impl<'a> Fold<'a> {
             }
 
             end_us = row.at() + 1;
-            if !entry.outline.is_imported {
+            if !is_imported {
                 self.counted_us = end_us;
             }
         }

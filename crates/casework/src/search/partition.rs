@@ -6,7 +6,8 @@ use std::ops::{Bound, Range};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
-        TollgateIndexer, TollgateIndexerRef, TollgateRelabeled, TollgateTallies, TollgateTalliesRef,
+        TollgateIndexer, TollgateIndexerRef, TollgateRelabeled, TollgateRelabeledRef, TollgateTallies,
+        TollgateTalliesRef,
     },
     transaction::Tx,
 };
@@ -135,17 +136,18 @@ impl<'a> Partition<'a> {
         Entry::read(policies, DecisionHeader::from_row(row, self.store)?)
     }
 
-    /// Returns whether a label change of the decision is queued.
-    pub(super) fn is_relabeled(self, row: DecisionRow<'_>) -> bool {
+    /// If a label change of the decision is queued, returns whether its previous label, if any, meant fraud.
+    pub(super) fn label_before_change(self, row: DecisionRow<'_>) -> Option<Option<bool>> {
         let table = self.table(TollgateRelabeled::ID);
         if self.store.count(table) == 0 {
-            return false;
+            return None;
         }
 
         let mut key = Vec::with_capacity(32);
         key::push_text(Some(row.id()), &mut key);
         key::push_integer(row.at(), Type::Timestamp, &mut key);
-        self.store.find(table, &key).is_some()
+        let change = TollgateRelabeledRef::from(self.store.row(table, self.store.find(table, &key)?));
+        Some(change.was_fraud().map(|flag| flag != 0))
     }
 }
 

@@ -379,12 +379,12 @@ impl World {
             sum.1 += amount;
         };
 
-        for event in self.events.iter().filter(|event| !event.is_imported && event.matches(&filter)) {
+        for event in self.events.iter().filter(|event| event.matches(&filter)) {
             let rules =
                 event.rules().map(|rule| rule.0).filter(|name| filter.rule.iter().all(|rule| rule == name));
             let start_us = from_us + floor(event.at_us - from_us, interval_us);
             let amount = event.cents.unwrap_or(0);
-            let missing = (event.cents.is_none() && !by_rule).then_some(("", "cents"));
+            let missing = (event.cents.is_none() && !by_rule && !event.is_imported).then_some(("", "cents"));
             let names = if by_rule { rules.collect() } else { vec![""] };
 
             for (currency, name) in names.into_iter().map(|name| (event.currency, name)).chain(missing) {
