@@ -180,7 +180,10 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
         }
     }
 
-    for Gap { index, next, example } in regions.gaps() {
+    // Rules that only add points are independent evidence, and are not meant to cover a range together.
+    let is_tier = |index: usize| rules[index].action.is_some() || rules[index].first_hit_table.is_some();
+    let gaps = regions.gaps().into_iter().filter(|gap| is_tier(gap.index) || is_tier(gap.next));
+    for Gap { index, next, example } in gaps {
         let name = &rules[index].name;
         let next = &rules[next].name;
         warn(index, format!("gap between {name} and {next}: no rule matches when {example}"));
