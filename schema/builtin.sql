@@ -522,3 +522,11 @@ CREATE TABLE TOLLGATE_TALLIES (
   MISSING        VARCHAR(1048576 BYTES) NOT NULL,  -- the fields that were NULL, one per line
   PRIMARY KEY (ID)
 );
+
+-- The draws for control groups: a row for each customer and day, and one that counts a policy's passes.
+CREATE TABLE TOLLGATE_CONTROL_DRAWS (
+  ID             BIGINT              NOT NULL,  -- a hash of the policy, the day and the customer, if any
+  PASSES         INTEGER             NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  PRIMARY KEY (ID)
+) USING TTL 24 HOURS ON COLUMN AT;

@@ -120,6 +120,23 @@ fn strings(texts: impl IntoIterator<Item: AsRef<str>>) -> Vec<String> {
 /// Explains a decision. This evaluates every part of every rule, so it can exceed the budget even though the
 /// decision did not. The result then has an `unexplained` field instead of the details.
 pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> DecisionExplanation {
+    // The rules explain the decline that the control group has withheld.
+    if decision.is_in_control_group() {
+        let (outcome, action) = decision.ruling();
+        let mut declined = decision.clone();
+        declined.evaluation.outcome = outcome;
+        declined.evaluation.action = action.into();
+        declined.extras.control = None;
+
+        let explained = explain(id, &declined, policy);
+        let action = &decision.evaluation.action;
+        return DecisionExplanation {
+            decision: summary(id, decision, Some(policy)).decision,
+            sentence: format!("{action} for the control group, instead of {}", explained.sentence),
+            ..explained
+        };
+    }
+
     budget::limit(EXPLANATION_STEPS, || explain_in_full(id, decision, policy)).unwrap_or_else(|error| {
         DecisionExplanation { unexplained: Some(error.to_string()), ..outline(id, decision, policy) }
     })

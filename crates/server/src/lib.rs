@@ -116,6 +116,8 @@ impl Node {
     ///
     /// Fails if the configuration is invalid, a port or the data directory is unavailable, or recovery fails.
     pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
+        tollgate_rules::runtime::control_group::set_secret(&tollgate_sys::clock::secret());
+
         let started = clock::now();
         for warning in &config.warnings {
             tracing::warn!("{warning}");

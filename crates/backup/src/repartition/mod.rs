@@ -190,6 +190,8 @@ impl Mover<'_> {
             | "TOLLGATE_TALLIES"
             | "TOLLGATE_KEY_BLOCKS"
             | "TOLLGATE_KEY_INDEXER" => Ok(()),
+            // The daily budget is split by partition, so it starts over.
+            "TOLLGATE_CONTROL_DRAWS" => Ok(()),
             "TOLLGATE_SESSIONS" => self.sessions(id),
             // Cursors refer to the old partitions, so a backfill starts over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {

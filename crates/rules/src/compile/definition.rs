@@ -40,6 +40,7 @@ pub(crate) struct PolicyDefinition {
     pub(crate) alerts: Option<PublishDefinition>,
     pub(crate) import: Option<super::import_defaults::ImportDefinition>,
     pub(crate) review: Option<ReviewDefinition>,
+    pub(crate) control: Option<super::control_group::ControlDefinition>,
     #[serde(default, rename = "let")]
     pub(crate) lets: Members<Spanned<String>>,
     #[serde(default)]
@@ -91,6 +92,8 @@ pub(crate) struct EventDefinition {
     /// Additional label columns, which are set after the decision.
     #[serde(default)]
     pub(crate) later: Vec<Spanned<String>>,
+    /// The time after which an accepted event without a label counts as genuine.
+    pub(crate) label_delay: Option<Spanned<String>>,
     /// The labels that count as fraud.
     pub(crate) fraud: Option<Vec<String>>,
     /// The amount column that reports sum.

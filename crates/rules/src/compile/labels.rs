@@ -1,4 +1,4 @@
-//! Finds the label columns that a policy reads.
+//! Finds the label columns that a policy reads, and the time that labels take.
 
 use super::{PolicyCompiler, definition::EventDefinition, definitions_of};
 use crate::{
@@ -7,8 +7,14 @@ use crate::{
 };
 use std::cell::LazyCell;
 use tollgate_cel::Program;
+use tollgate_schema::duration;
 
 impl PolicyCompiler<'_> {
+    pub(super) fn label_delay_us(&mut self) -> Option<i64> {
+        let delay = self.definition.event.as_ref()?.label_delay.as_ref().filter(|_| self.is_synchronous())?;
+        self.report_at(delay.span().start, duration::parse_us(delay.get_ref()))
+    }
+
     /// Returns the histories whose labels `program` reads. `time` is the index of the event's timestamp.
     pub(super) fn labeled(
         &self,

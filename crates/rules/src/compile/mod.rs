@@ -6,6 +6,7 @@ mod amounts;
 pub(crate) mod compiled_catalog;
 mod computed_inputs;
 mod context;
+mod control_group;
 pub mod costs;
 mod currency;
 pub(crate) mod decision_table;
@@ -370,11 +371,14 @@ impl PolicyCompiler<'_> {
                 actions,
             },
             import: self.import_defaults(&event.table),
+            control: None,
             shadow: None,
             follow_ups: Vec::new(),
             event: event.table,
         };
 
+        policy.event.label_delay_us = self.label_delay_us();
+        policy.control = self.control_group(&policy);
         self.event_rows(&mut policy);
         routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);

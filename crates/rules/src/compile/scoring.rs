@@ -93,13 +93,13 @@ impl<'a> PolicyCompiler<'a> {
         let (program, value) = self.points_program(text)?;
 
         let no_observations = Observations::default();
+        let score_of = |points: i64| {
+            ScoreFormula::truncate(&program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok()?)
+        };
+
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
         for points in points_min..=points_max {
-            let score = program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok();
-            let score = score
-                .as_ref()
-                .and_then(ScoreFormula::truncate)
-                .filter(|score| (0..=SCORE_MAX).contains(score));
+            let score = score_of(points).filter(|score| (0..=SCORE_MAX).contains(score));
             let Some(score) = score else {
                 let message = format!(
                     "the score for {points} points is not a number from 0 to 100; clamp it, for example \
@@ -114,8 +114,13 @@ impl<'a> PolicyCompiler<'a> {
 
         debug_assert!((points_min..=points_max).contains(&0), "an event without hits needs a score");
 
+        let mut levels = levels?;
+        for level in &mut levels {
+            level.points = fewest_points(|points| score_of(points) >= Some(level.from));
+        }
+
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
-        Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels: levels?, formula })
+        Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels, formula })
     }
 
     fn levels(&mut self, offset: usize) -> Option<Vec<Level>> {
@@ -137,7 +142,12 @@ impl<'a> PolicyCompiler<'a> {
                 self.diagnostics.mistake(offset, message);
             }
 
-            levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
+            levels.push(Level {
+                from,
+                points: None,
+                level: definition.level.clone(),
+                action: definition.action.clone(),
+            });
         }
 
         levels.sort_by_key(|level| std::cmp::Reverse(level.from));
@@ -148,4 +158,16 @@ impl<'a> PolicyCompiler<'a> {
 
         Some(levels)
     }
+}
+
+/// Returns the lowest positive total that `is_enough`, assuming that all higher ones are too.
+fn fewest_points(is_enough: impl Fn(i64) -> bool) -> Option<i64> {
+    let mut high =
+        (0..=POINTS_MAX.ilog2()).map(|exponent| 1 << exponent).find(|points| is_enough(*points))?;
+    let mut low = high / 2;
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        if is_enough(middle) { high = middle } else { low = middle }
+    }
+    Some(high)
 }

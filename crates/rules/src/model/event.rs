@@ -53,6 +53,8 @@ pub struct EventTable {
     pub label: Option<usize>,
     /// The lowercase name and table index of each column that is set after the decision.
     pub label_columns: Vec<(String, usize)>,
+    /// See [`Policy::label_delay_us`](super::Policy::label_delay_us).
+    pub(crate) label_delay_us: Option<i64>,
     /// The labels that count as fraud.
     pub fraud: Vec<String>,
     /// The value that means fraud, if the label column is a BOOLEAN.

@@ -3,6 +3,7 @@
 //! This module depends on the expression language, but on no other part of the rule engine.
 
 mod computed_inputs;
+mod control_group;
 mod counters;
 mod currency;
 mod dialect;
@@ -29,6 +30,7 @@ mod trigger;
 
 pub use computed_inputs::Normalizer;
 pub(crate) use computed_inputs::{Assignment, ComputedInputs, INPUT_STEPS, SourceField};
+pub use control_group::{ControlGroup, MILLION};
 pub(crate) use counters::Declines;
 pub use counters::{DecisionCounters, PolicyStats};
 pub(crate) use currency::is_currency_code;
@@ -56,8 +58,8 @@ pub use policy::FollowUp;
 pub use policy::Policy;
 pub use rule::{Guard, Precedence, Rule};
 pub(crate) use rule::{SideEffect, in_same_table, is_before};
-pub use scoring::Level;
-pub(crate) use scoring::{GROUPS_MAX, SCORE_MAX, ScoreFormula, Scoring};
+pub(crate) use scoring::{GROUPS_MAX, SCORE_MAX, ScoreFormula};
+pub use scoring::{Level, Scoring};
 pub use sources::{
     DataSources, EntityPath, HistoryPath, LabeledHistory, Ledger, LedgerKind, ListUse, RecordTables,
     SystemTables,

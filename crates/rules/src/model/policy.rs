@@ -1,6 +1,7 @@
 //! A compiled policy.
 
 use super::{
+    control_group::ControlGroup,
     counters::PolicyStats,
     event::EventTable,
     ids::PolicyId,
@@ -32,6 +33,7 @@ pub struct Policy {
     pub logic: RuleLogic,
     pub outputs: Outputs,
     pub import: ImportDefaults,
+    pub control: Option<ControlGroup>,
     pub stats: PolicyStats,
     /// Another version, which evaluates every event without affecting the decision.
     pub shadow: Option<Box<Policy>>,
@@ -63,6 +65,11 @@ impl Policy {
         let ledgers = &self.sources.entities[entity].ledgers;
         let has_rewards = ledgers.iter().any(|ledger| ledger.kind == LedgerKind::Reward);
         self.event.label.is_some() && has_rewards || !ledgers.is_empty() && self.logic.uses_ledgers_of(entity)
+    }
+
+    /// Returns the time within which an accepted event gets its label, if the policy declares one.
+    pub fn label_delay_us(&self) -> Option<i64> {
+        self.event.label_delay_us.or(self.import.label_delay_us)
     }
 
     /// Returns whether any event column is tokenized.

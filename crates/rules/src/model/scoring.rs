@@ -19,7 +19,7 @@ pub struct Scoring {
     pub(crate) scores: Vec<i16>,
     pub(crate) points_min: i64,
     /// The minimum percentage of rules that must be evaluated to produce a score.
-    pub(crate) coverage_min: i64,
+    pub coverage_min: i64,
     /// The levels in descending order of threshold.
     pub(crate) levels: Vec<Level>,
     /// If set, `scores` applies only to events for which the formula has no value.
@@ -78,6 +78,8 @@ impl ScoreFormula {
 #[derive(Debug)]
 pub struct Level {
     pub(crate) from: i64,
+    /// The fewest points that reach the level, if any do. They can exceed the total of the current rules.
+    pub(crate) points: Option<i64>,
     pub level: String,
     pub action: String,
 }
@@ -108,6 +110,12 @@ impl Scoring {
 
         let reached = self.levels.iter().find(|level| score >= level.from);
         reached.or(self.levels.last()).expect("a score has levels")
+    }
+
+    /// Returns the fewest points that reach a level whose action `is_wanted`. A formula that depends on the
+    /// event is assumed to add nothing to the points.
+    pub fn points_for(&self, is_wanted: impl Fn(&str) -> bool) -> Option<i64> {
+        self.levels.iter().filter(|level| is_wanted(&level.action)).filter_map(|level| level.points).min()
     }
 
     /// Returns an upper bound on the score that `rules` can produce, accounting for group caps and first-hit

@@ -5,7 +5,7 @@
 use super::{
     buffers::Buffers,
     cells::{Cell, ListFormat},
-    decision_ids,
+    control_group, decision_ids,
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
     late_events,
@@ -169,13 +169,21 @@ pub(super) fn decide<'p, T>(
     // Evaluate before writing, so that the event does not appear in its own history.
     let mut partitions = Partitions::of(tx, &policy.sources);
     let mut hits = Positions::new();
-    let decision = match refusal {
+    let mut decision = match refusal {
         Some(reason) => refused(policy, event, reason, now_us, buffers),
         None => {
             let held = partitions.held_stores();
             assess(policy, partitions.stores_for(home, &held), event, &mut hits, buffers)?
         }
     };
+
+    if let Some(control) = &policy.control
+        && decision.evaluation.outcome.is_declined()
+        && refusal.is_none()
+        && !buffers.observations.exceed_scan_limit()
+    {
+        control_group::draw(policy, control, &mut partitions, home, &mut decision, &hits)?;
+    }
 
     let result = unflagged::record(policy, partitions.store_mut(home), &decision)?;
     let mut decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };

@@ -8,6 +8,7 @@ pub mod buffers;
 pub mod callee;
 pub mod cases;
 mod cells;
+pub mod control_group;
 pub mod decide;
 pub mod decision_ids;
 pub mod dry_run;

@@ -65,6 +65,17 @@ pub struct DecisionExtras<'a> {
     /// Set if the decision comes from its event's row, and so has no observations. Users see this
     /// [reference](super::unflagged::Reference) in place of the decision ID.
     pub reference: Option<String>,
+    /// Set if the rules declined the event, and it was eligible for the control group.
+    pub control: Option<ControlDraw<'a>>,
+}
+
+/// The result of a draw for the [control group](super::control_group).
+#[derive(Clone, Debug, PartialEq)]
+pub struct ControlDraw<'a> {
+    /// The probability with which the event was let through.
+    pub per_million: u32,
+    /// The outcome and action of the rules, if the event was let through.
+    pub withheld: Option<(Outcome, Cow<'a, str>)>,
 }
 
 /// The origin of an imported event. Values compare in import order.
@@ -179,6 +190,19 @@ impl StoredDecision<'_> {
         self.extras.reference.clone().unwrap_or_else(|| hex(id))
     }
 
+    /// Returns whether the control group let the event through although the rules declined it.
+    pub fn is_in_control_group(&self) -> bool {
+        self.extras.control.as_ref().is_some_and(|draw| draw.withheld.is_some())
+    }
+
+    /// Returns the outcome and action that the rules chose, before any draw for the control group.
+    pub fn ruling(&self) -> (Outcome, &str) {
+        match self.extras.control.as_ref().and_then(|draw| draw.withheld.as_ref()) {
+            Some((outcome, action)) => (*outcome, action),
+            None => (self.evaluation.outcome, &self.evaluation.action),
+        }
+    }
+
     pub fn has_muted(&self, rule: &str) -> bool {
         self.extras.muted.iter().any(|muted| muted == rule)
     }
@@ -265,8 +289,21 @@ impl StoredDecision<'_> {
             customer: evaluation.customer.map(owned),
         };
 
-        let DecisionExtras { muted, row_values, shadow, computed, import, labels, is_refusal, reference } =
-            self.extras;
+        let DecisionExtras {
+            muted,
+            row_values,
+            shadow,
+            computed,
+            import,
+            labels,
+            is_refusal,
+            reference,
+            control,
+        } = self.extras;
+        let control = control.map(|ControlDraw { per_million, withheld }| ControlDraw {
+            per_million,
+            withheld: withheld.map(|(outcome, action)| (outcome, owned(action))),
+        });
         let muted = all_owned(muted);
         let labels = labels.into_iter().map(LabelRecord::into_owned).collect();
         let shadow = shadow.map(|ShadowEvaluation { ruleset, outcome, action, rules }| ShadowEvaluation {
@@ -295,6 +332,7 @@ impl StoredDecision<'_> {
                 labels,
                 is_refusal,
                 reference,
+                control,
             },
         }
     }
@@ -449,6 +487,7 @@ impl<'a> DecisionExtras<'a> {
             && self.labels.is_empty()
             && !self.is_refusal
             && self.reference.is_none()
+            && self.control.is_none()
     }
 
     fn to_bytes(&self, at_us: i64) -> Vec<u8> {
@@ -501,6 +540,17 @@ impl<'a> DecisionExtras<'a> {
 
         out.push(self.is_refusal.into());
         put_optional(out, self.reference.as_deref());
+
+        out.push(self.control.is_some().into());
+        if let Some(ControlDraw { per_million, withheld }) = &self.control {
+            put_integer(out, (*per_million).into());
+            out.push(withheld.is_some().into());
+            if let Some((outcome, action)) = withheld {
+                out.push(*outcome as u8);
+                put_bytes(out, action.as_bytes());
+            }
+        }
+
         bytes
     }
 
@@ -537,6 +587,12 @@ impl<'a> DecisionExtras<'a> {
             })?,
             is_refusal: fields.flag()?,
             reference: fields.optional()?.map(Cow::into_owned),
+            control: fields.if_present(|fields| {
+                Some(ControlDraw {
+                    per_million: fields.integer()?.try_into().ok()?,
+                    withheld: fields.if_present(|fields| Some((fields.outcome()?, fields.text()?)))?,
+                })
+            })?,
         })
     }
 }
@@ -573,6 +629,7 @@ mod tests {
             extras: DecisionExtras {
                 muted: vec!["rooted".into()],
                 is_refusal: true,
+                control: Some(ControlDraw { per_million: 9, withheld: Some((Outcome::Reject, "NO".into())) }),
                 reference: Some("payments.assess:u1:1:2".to_string()),
                 import: Some(ImportOrigin { imported_us: 5, position: 1, is_adopted: true }),
                 labels: vec![

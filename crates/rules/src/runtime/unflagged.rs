@@ -52,6 +52,7 @@ pub(super) fn is_flagged(policy: &Policy, decision: &StoredDecision<'_>) -> bool
         || evaluation.outcome != Outcome::Accept && !extras.is_refusal
         || !evaluation.rules.is_empty()
         || !extras.muted.is_empty()
+        || extras.control.is_some()
         || !evaluation.reasons.is_empty() && !extras.is_refusal
         || shadow.is_some_and(|shadow| !shadow.rules.is_empty() || shadow.action != evaluation.action)
         // The row of a backdated event may expire at once, but a retry must still be detected.
