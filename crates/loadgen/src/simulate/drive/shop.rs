@@ -161,8 +161,7 @@ impl<'a> Replay<'a> {
                 (HOUR_US..8 * HOUR_US, Step::Post("packs/shop/policies/checkout/reviews", body))
             }
             "ALLOW" if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")?),
-            // Card issuers report stolen cards.
-            "DECLINE" if checkout.is_fraud => (HOUR_US / 6..HOUR_US, label("fraud")?),
+            // A declined checkout cannot be charged back, so its outcome remains unknown.
             _ => return Ok(()),
         };
 
