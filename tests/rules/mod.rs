@@ -18,6 +18,7 @@ mod limits;
 mod messages;
 mod model_files;
 mod pull;
+mod suggestions;
 mod times;
 mod training_sets;
 

@@ -34,6 +34,16 @@ fn status(server: &Server, path: &str) -> u16 {
 /// Deploys a generated pack and imports its sample. Returns a draft that reviews amounts over 9.
 fn set_up(server: &Server, count: u32) -> Json {
     let mut files = post(server, "/generate", &sample(count))["files"].take();
+
+    // Replace the learned rules, which follow the list rules, with a known one.
+    let policy = files["events.toml"].as_str().unwrap();
+    let learned = policy.find("# Adds about").unwrap()..policy.find("# The score is").unwrap();
+    let rule = "[[rule]]\nname = 'large_amount'\nwhen = 'amount > 1100'\npoints = 40\n";
+    files["events.toml"] = [&policy[..learned.start], rule, &policy[learned.end..]].concat().into();
+
+    let case = "[[case]]\nname = 'large_amount'\nevent = [{ at = '2026-03-01 10:00:00', expect.rules = [], \
+                body = { id = 'e', customer = 'c', amount = 50 } }]\n";
+    files["events.test.toml"] = (files["events.test.toml"].as_str().unwrap().to_owned() + case).into();
     post(server, "", &json!({ "files": files }));
     assert_eq!(post(server, "/policies/events/import", &sample(count))["imported"], count);
 
@@ -65,13 +75,14 @@ fn amounts(server: &Server, path: &str, query: &str) -> Vec<u64> {
 #[test]
 fn lists_every_change_from_the_active_version() {
     let server = Server::with(&Settings { partitions: 2, ..secured() });
-    // The generated rule reviews amounts over 1,100.
+    // The active rule reviews amounts over 1,100.
     let files = set_up(&server, 1130);
     let (result, path) = backtest(&server, &files, "active");
     assert_eq!(result["changes"][0]["decisions"], 1091);
 
     let reviewed = json!({
         "outcome": "review", "currency": "EUR", "decisions": 14, "money": 15_610, "frauds": 2, "fraud_money": 2230,
+        "unknown": 0,
     });
     assert_eq!(result["before"]["outcomes"][1], reviewed);
 
@@ -120,7 +131,7 @@ fn works_through_a_follower_and_after_a_failover() {
     let tests = post(node, "/test", &json!({ "files": files }));
     let failed = tests["cases"].as_array().unwrap().iter().filter(|case| case["failure"].is_string());
     let failed = Vec::from_iter(failed.map(|case| case["name"].as_str().unwrap().split(' ').next().unwrap()));
-    assert_eq!(failed, ["large_amount", "unusual_amount"]);
+    assert_eq!(failed, ["large_amount"]);
 
     let (result, path) = backtest(node, &files, "recorded");
     assert_eq!(result["has_baseline"], false);

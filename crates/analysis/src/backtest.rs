@@ -103,11 +103,11 @@ impl<'a> Measurements<'a> {
     }
 
     pub(crate) fn record(&mut self, event: &Replayed<'_>) {
-        let Replayed { policy, id, decision, label, evaluation, observations } = *event;
-        let sample = Sample::new(policy, id, decision, label);
+        let Replayed { policy, id, decision, label, evidence, evaluation, observations } = *event;
+        let sample = Sample::new(policy, id, decision, label, evidence);
         let original = &decision.evaluation;
         let observed = Observed { policy, event: &decision.event, at_us: decision.at_us, observations };
-        self.scores.add(&sample, evaluation, Some(observed));
+        self.scores.add(&sample, evaluation, evaluation.outcome, Some(observed));
         if original.outcome == Outcome::None {
             self.comparison.after.add(&sample, evaluation.outcome, &evaluation.rules);
             return;
@@ -115,10 +115,13 @@ impl<'a> Measurements<'a> {
 
         self.comparison.add(&sample, evaluation.outcome, &evaluation.action, &evaluation.rules);
 
-        // A file has only the action of a decision.
+        // A file has only the action of a decision, and the control group replaces some of its fields.
         let is_from_file = *original == import::evaluation_of(policy, Cow::from(&*original.action));
-        let differs =
-            if is_from_file { evaluation.action != original.action } else { evaluation != original };
+        let differs = if is_from_file || decision.is_in_control_group() {
+            evaluation.action != decision.ruling().1
+        } else {
+            evaluation != original
+        };
         self.differing += u64::from(differs);
     }
 }
@@ -287,7 +290,7 @@ impl Backtest<'_> {
 
         let catalog = self.candidate.map_or(snapshot.catalog(), |candidate| candidate);
         let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
-        let mut sandbox = Sandbox::new(catalog, &readers, &snapshot.scratch);
+        let mut sandbox = Sandbox::new(catalog, &readers, &snapshot.scratch, snapshot.clock);
 
         // Initial list entries also apply to events that predate the list.
         if self.candidate.is_some() {

@@ -75,8 +75,8 @@ impl ChangedDecision {
             rules: evaluation.rules.iter().map(ToString::to_string).collect(),
         };
 
-        let is_changed =
-            before.map_or(evaluation.outcome != Outcome::Accept, |before| before.action != evaluation.action);
+        let is_changed = before
+            .map_or(evaluation.outcome != Outcome::Accept, |_| decision.ruling().1 != evaluation.action);
         let text = |position: usize| text_of(&decision.event[position]).map(String::from);
 
         is_changed.then(|| ChangedDecision {
@@ -89,7 +89,14 @@ impl ChangedDecision {
             currency: policy.event.currency_of(&decision.event).map(String::from),
             label: label.map(String::from),
             fraud: policy.event.is_fraud(label),
-            before: before.map(side),
+            before: before.map(|before| {
+                let (outcome, action) = decision.ruling();
+                BacktestDecision {
+                    action: action.into(),
+                    outcome: outcome_name(outcome).into(),
+                    ..side(before)
+                }
+            }),
             after: side(evaluation),
         })
     }
@@ -213,8 +220,12 @@ impl Backtest<'_> {
             self.replay(snapshot, progress, false, &mut |event, measurements: &mut Measurements<'_>| {
                 let bytes = active.as_ref().and_then(|active| active.get(event_key(event)));
                 let replaced = bytes.as_deref().map(StoredDecision::read).transpose()?;
-                let replaced = replaced
-                    .map(|stored| StoredDecision { evaluation: stored.evaluation, ..event.decision.clone() });
+                let replaced = replaced.map(|stored| {
+                    let mut decision =
+                        StoredDecision { evaluation: stored.evaluation, ..event.decision.clone() };
+                    decision.extras.control = None;
+                    decision
+                });
                 let event = Replayed { decision: replaced.as_ref().unwrap_or(event.decision), ..*event };
 
                 measurements.record(&event);
@@ -245,7 +256,7 @@ impl Backtest<'_> {
         let mut bytes = Vec::new();
 
         backtest.replay(snapshot, &mut BaselineProgress(progress), false, &mut |event, _| {
-            if *event.evaluation != event.decision.evaluation {
+            if *event.evaluation != event.decision.evaluation || event.decision.is_in_control_group() {
                 let evaluation = event.evaluation.clone();
                 let observations = Cow::default();
                 bytes.clear();

@@ -3,7 +3,7 @@
 //! - [`backtest`] replays past events with different rules, and [`changes`] lists the decisions that differ.
 //! - [`report`] measures the fraud that the rules caught and missed.
 //! - [`import`] stores historical events for backtests.
-//! - [`training`] exports features and labels.
+//! - [`training`] exports features and labels, and [`examples`] samples them for learning rules.
 //! - [`offline`] runs backtests and exports on files, whose columns [`mapping`] converts to events.
 //! - [`erasure`] finds and deletes the data about one entity.
 //!
@@ -14,11 +14,14 @@ pub mod backtest;
 pub mod changes;
 mod chronology;
 pub mod erasure;
+mod evidence;
+pub mod examples;
 mod gaps;
 pub mod import;
 mod label_replay;
 pub mod mapping;
 mod metrics;
+pub mod numbers;
 pub mod offline;
 pub mod ranking;
 mod replay;
@@ -36,6 +39,7 @@ pub use scope::narrow;
 pub use scores::RankingOptions;
 pub use spill::{MemoryScratch, Scratch};
 
+use evidence::LabelClock;
 use rustc_hash::FxBuildHasher;
 use spill::{Sorted, Sorter, id_key};
 use std::{collections::BTreeMap, hash::BuildHasher, ops::RangeInclusive, rc::Rc, sync::Arc};
@@ -49,7 +53,9 @@ use tollgate_rules::{
     deploy::deployments::StoredRuleset,
     model::{DecisionId, Ruleset, SystemTables, text_of},
     model_store::{self, ModelSet},
-    runtime::{stored_decision::DecisionHeader, system_tables::id_of, unflagged::EventRows},
+    runtime::{
+        labels::label_in_row, stored_decision::DecisionHeader, system_tables::id_of, unflagged::EventRows,
+    },
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -88,6 +94,17 @@ pub trait Progress {
     }
     /// Allows throttling during work that cannot be counted or canceled, such as a sort.
     fn pace(&mut self) {}
+}
+
+/// A [`Progress`] that shows nothing and never cancels.
+pub struct Unobserved;
+
+impl Progress for Unobserved {
+    fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+    fn advance(&mut self, _: u64) -> Result<(), Abort> {
+        Ok(())
+    }
 }
 
 /// A progress adapter for nested work. It hides phases and steps, because a progress bar that keeps
@@ -138,6 +155,7 @@ pub struct HistorySnapshot<'v> {
     scratch: Rc<dyn Scratch>,
     /// For each table that is read only in part, a timestamp column and its range.
     ranges: BTreeMap<TableId, (usize, RangeInclusive<i64>)>,
+    clock: LabelClock,
 }
 
 impl<'v> HistorySnapshot<'v> {
@@ -147,7 +165,13 @@ impl<'v> HistorySnapshot<'v> {
             tables: SystemTables::new(snapshots[0].catalog()),
             scratch,
             ranges: BTreeMap::new(),
+            clock: LabelClock { now_us: i64::MAX, delay_us: None },
         }
+    }
+
+    /// Sets the time of the snapshot. Otherwise, no event counts as too recent to have a label.
+    pub fn taken_at(self, now_us: i64) -> HistorySnapshot<'v> {
+        HistorySnapshot { clock: LabelClock { now_us, delay_us: None }, ..self }
     }
 
     /// Returns a separate snapshot for each partition, including the replicated tables.
@@ -306,7 +330,8 @@ impl<'v> HistorySnapshot<'v> {
         Some(tollgate_rules::compile(self.catalog(), &pack).ok()?.policies)
     }
 
-    /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included.
+    /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included. A column's
+    /// default is not a label.
     fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
         let event = &policy.event;
         let mut labels = Sorter::new(&self.scratch);
@@ -330,7 +355,7 @@ impl<'v> HistorySnapshot<'v> {
 
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
-            if let Some(label) = text_of(&column_value(table, row, label))
+            if let Some(label) = label_in_row(table, row, label)
                 && let Some(id) = decision_id(row)
             {
                 let key = Labels::key(&id, &column_value(table, row, home));

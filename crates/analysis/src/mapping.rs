@@ -1,12 +1,18 @@
 //! Maps the columns of a file to a policy's event, for imports and offline runs.
 
-use crate::times::{parse_time, parse_with};
-use std::borrow::Cow;
+use crate::{
+    numbers::plain_number,
+    times::{parse_clock, parse_time, parse_with},
+};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_rules::{
     Policies, Policy, decision_id,
     formats::{field_value, prepare, tokens::TokenKey},
-    model::{Conversion, ImportDefaults, iso},
+    model::{Conversion, ImportDefaults, NumberFormat, iso},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -18,7 +24,14 @@ use tollgate_schema::{
 /// The pseudocolumn that generates IDs for a file without any.
 pub const ROW_ID: &str = "#row";
 
+/// The separator of the headers of a time that is split across columns, as in `Date + Time`.
+pub const TIME_JOINER: &str = " + ";
+
+/// The start of a time column that counts from an arbitrary start: 2000-01-01.
+const ORIGIN_US: i64 = 946_684_800_000_000;
+
 const COLUMNS_MAX: usize = 10_000;
+const NULLS_MAX: usize = 32;
 
 /// The maximum length of a column name or time format. Both can add to the cost of every row.
 const NAME_BYTES_MAX: usize = 1024;
@@ -40,6 +53,8 @@ pub struct PastEvent<'r> {
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Column(usize, Conversion),
+    /// The event time, which several columns hold together.
+    TimeParts,
     RowId,
     Absent,
 }
@@ -56,6 +71,10 @@ pub struct ColumnMapping {
     time_field: Option<usize>,
     /// The file's column for the event time, if the policy takes it from the clock.
     time_column: Option<usize>,
+    /// The columns of the date, followed by that of the time of day, if the event time is split.
+    time_parts: Vec<usize>,
+    /// The columns that hold numbers instead of text, to which the number format does not apply.
+    numeric_columns: Vec<usize>,
     label: Option<(usize, Type)>,
     label_time: Option<usize>,
     pub(crate) action: Option<usize>,
@@ -103,12 +122,39 @@ impl RowError {
     }
 }
 
+/// Returns the headers with a suffix on each repeated one: `Account`, `Account.1`. pandas does the same.
+pub fn unique_headers(headers: &[String]) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let original = BTreeSet::from_iter(headers);
+    let mut numbers = BTreeMap::<&String, u32>::new();
+
+    let unique = headers.iter().map(|header| {
+        if header.is_empty() || seen.insert(header) {
+            return header.clone();
+        }
+
+        let number = numbers.entry(header).or_default();
+        loop {
+            *number += 1;
+            let name = format!("{header}.{number}");
+            if !original.contains(&name) {
+                return name;
+            }
+        }
+    });
+    unique.collect()
+}
+
 fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), HeaderError> {
     if headers.len() > COLUMNS_MAX {
         return Err(HeaderError(format!(
             "the header has {} columns; the limit is {COLUMNS_MAX}",
             headers.len()
         )));
+    }
+
+    if options.nulls.as_ref().is_some_and(|nulls| nulls.len() > NULLS_MAX) {
+        return Err(HeaderError(format!("too many spellings of NULL; the limit is {NULLS_MAX}")));
     }
 
     match headers.iter().chain(&options.time_format).find(|text| text.len() > NAME_BYTES_MAX) {
@@ -170,6 +216,21 @@ impl Header<'_> {
             Some(header) => self.require(header),
             None => self.find(name),
         }
+    }
+
+    /// Returns the columns of a time that is mapped to several, or nothing.
+    fn time_parts(&mut self, time: &str) -> Result<Vec<usize>, HeaderError> {
+        let joined = self.options.columns.get(time);
+        let joined = joined.filter(|joined| joined.contains(TIME_JOINER) && !self.names.contains(joined));
+        let parts = joined.into_iter().flat_map(|joined| joined.split(TIME_JOINER)).take(5);
+        let parts: Vec<_> =
+            parts.filter_map(|part| self.require(part).transpose()).collect::<Result<_, _>>()?;
+
+        if joined.is_some() && !(2..=4).contains(&parts.len()) {
+            let examples = "'Date + Time', 'Year + Month + Day' or 'Year + Month + Day + Time'";
+            return Err(HeaderError(format!("cannot combine these columns into {time}; use {examples}")));
+        }
+        Ok(parts)
     }
 
     /// Finds a field by its column name, or else by its name in the policy's messages.
@@ -255,6 +316,9 @@ impl ColumnMapping {
         let mut options = policy.import.with(overrides);
         check_sizes(headers, &options)?;
 
+        let repeated = headers;
+        let headers = &unique_headers(headers)[..];
+
         let known = event.file_columns();
         if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
             let hint = did_you_mean(name, known.iter().copied());
@@ -275,12 +339,14 @@ impl ColumnMapping {
         let mut header = Header { names: headers, options: &options, is_used: vec![false; headers.len()] };
         let time = event.names[event.time].as_str();
         let time_field = event.fields().iter().position(|field| field.name == time);
+        let time_parts = header.time_parts(time)?;
         let mut fields = Vec::new();
         let mut missing = Vec::new();
         let mut guarded = Vec::new();
 
         for (position, field) in event.fields().iter().enumerate() {
-            fields.push(header.origin(policy, position)?);
+            let is_split = time_field == Some(position) && !time_parts.is_empty();
+            fields.push(if is_split { Origin::TimeParts } else { header.origin(policy, position)? });
             if matches!(fields[position], Origin::Absent) {
                 missing.push((field.name.as_str(), !field.nullable || time_field == Some(position)));
             }
@@ -291,8 +357,9 @@ impl ColumnMapping {
             }
         }
 
-        let time_column = if event.is_time_given { None } else { header.column_for(time)? };
-        if !event.is_time_given && time_column.is_none() {
+        let needs_time = !event.is_time_given && time_parts.is_empty();
+        let time_column = if needs_time { header.column_for(time)? } else { None };
+        if needs_time && time_column.is_none() {
             missing.push((time, true));
         }
 
@@ -304,9 +371,30 @@ impl ColumnMapping {
             missing.push((name, has_timing));
         }
 
-        let label_time = header.require(label.and(options.label_time.as_deref()).unwrap_or_default())?;
+        // A delay stands in for the policy's label times only if the file lacks them.
+        let label_time = match label.and(options.label_time.as_deref()) {
+            Some(name) if has_timing && overrides.label_time.is_none() => header.find(name)?,
+            name => header.require(name.unwrap_or_default())?,
+        };
         let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
         let warnings = header.check(&missing, &guarded)?;
+
+        // Which of two equal headers is meant is clear only if the options name the other.
+        let is_ambiguous = |index: &usize| {
+            let first = repeated.iter().position(|name| *name == repeated[*index]).unwrap_or(*index);
+            let is_named = options.columns.values().any(|name| *name == headers[first]);
+            !header.is_used[*index] && header.is_used[first] && !is_named
+        };
+        if let Some(index) =
+            (0..headers.len()).filter(|index| headers[*index] != repeated[*index]).find(is_ambiguous)
+        {
+            let name = &repeated[index];
+            let other = &headers[index];
+            return Err(HeaderError(format!(
+                "the header has several columns named {name}; rename all but one, or use --map with {name} \
+                 for the first and {other} for the next"
+            )));
+        }
 
         let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
         if label_time.is_none()
@@ -324,14 +412,31 @@ impl ColumnMapping {
         let label =
             label.map(|(index, column)| (index, catalog.table(event.table).columns[column].column_type));
         let headers = headers.to_vec();
-        Ok(Self { warnings, headers, options, fields, time_field, time_column, label, label_time, action })
+        Ok(Self {
+            warnings,
+            headers,
+            options,
+            fields,
+            time_field,
+            time_column,
+            time_parts,
+            numeric_columns: Vec::new(),
+            label,
+            label_time,
+            action,
+        })
+    }
+
+    /// Declares the columns that hold typed numbers, whose text is always in plain notation.
+    pub fn with_numeric_columns(self, numeric_columns: Vec<usize>) -> ColumnMapping {
+        ColumnMapping { numeric_columns, ..self }
     }
 
     /// Returns the indexes of the columns from which event values are read.
     pub fn event_columns(&self) -> Vec<usize> {
         let column =
             |origin: &Origin| if let Origin::Column(column, _) = origin { Some(*column) } else { None };
-        self.fields.iter().filter_map(column).chain(self.time_column).collect()
+        self.fields.iter().filter_map(column).chain(self.time_column).chain(self.time_parts.clone()).collect()
     }
 
     /// Converts a row. `cell` returns the text of a column, or `None` for NULL. `number` counts the rows of
@@ -349,6 +454,8 @@ impl ColumnMapping {
         mut buffer: Vec<Value>,
     ) -> Result<PastEvent<'r>, RowError> {
         let event = &policy.event;
+        let nulls = self.options.nulls.as_deref().unwrap_or_default();
+        let cell = |column: usize| cell(column).filter(|text| nulls.iter().all(|null| null != text.trim()));
         let invalid = |column: usize, reason: String| RowError {
             column: Some(column),
             ..RowError::new(format!("{}: {reason}", self.headers[column]))
@@ -360,6 +467,8 @@ impl ColumnMapping {
             column.and_then(text_in).filter(|(_, text)| !is_null_marker(text)).map(time).transpose()
         };
 
+        let split_us = self.split_time(cell).map_err(|(column, reason)| invalid(column, reason))?;
+
         buffer.clear();
         for (origin, field) in self.fields.iter().zip(event.fields()) {
             if let Origin::Column(column, Conversion::Value) = *origin
@@ -369,10 +478,11 @@ impl ColumnMapping {
             }
 
             buffer.push(match *origin {
-                Origin::Column(column, conversion) => {
-                    self.value(cell(column), conversion, field).map_err(|reason| invalid(column, reason))?
-                }
-                Origin::RowId => self.row_id(number, &cell, policy),
+                Origin::Column(column, conversion) => self
+                    .value(column, cell(column), conversion, field)
+                    .map_err(|reason| invalid(column, reason))?,
+                Origin::TimeParts => split_us.map_or(Value::Null, Value::Timestamp),
+                Origin::RowId => self.row_id(number, cell, policy),
                 Origin::Absent => Value::Null,
             });
         }
@@ -382,7 +492,7 @@ impl ColumnMapping {
 
         let now_us = match self.time_field.map(|field| &buffer[field]) {
             Some(Value::Timestamp(at_us)) => *at_us,
-            _ => time_in(self.time_column)?.unwrap_or(NO_TIME_US),
+            _ => time_in(self.time_column)?.or(split_us).unwrap_or(NO_TIME_US),
         };
         let (values, at_us) =
             prepare::values(event, key, buffer, now_us).map_err(|error| RowError::new(error.to_string()))?;
@@ -417,13 +527,33 @@ impl ColumnMapping {
             (!policy.has_tokens() || field.column_type == Type::Timestamp).then_some(*column)
         });
 
-        let cells = columns.chain(self.time_column).map(|column| cell(column).unwrap_or_default());
+        let columns = columns.chain(self.time_column).chain(self.time_parts.iter().copied());
+        let cells = columns.map(|column| cell(column).unwrap_or_default());
         let hash = decision_id(&number.to_string(), &Vec::from_iter(cells).join("\0"));
         Value::BigInt((u128::from_be_bytes(hash) >> 65) as i64)
     }
 
     #[inline]
-    fn value(&self, text: Option<&str>, conversion: Conversion, field: &Parameter) -> Result<Value, String> {
+    fn value(
+        &self,
+        column: usize,
+        text: Option<&str>,
+        conversion: Conversion,
+        field: &Parameter,
+    ) -> Result<Value, String> {
+        let format = self.options.number_format.filter(|_| !self.numeric_columns.contains(&column));
+        let format = format.unwrap_or_default();
+        let is_number =
+            field.column_type.is_integer() || matches!(field.column_type, Type::Decimal | Type::Float);
+        let plain =
+            match text.filter(|text| is_number && format != NumberFormat::Plain && !is_null_marker(text)) {
+                Some(text) => Some(plain_number(text.trim(), format).ok_or_else(|| {
+                    format!("'{text:.40}' is not a number in the format {format}; set another number format")
+                })?),
+                None => None,
+            };
+        let text = plain.as_deref().or(text);
+
         match (text, conversion) {
             (None, Conversion::Value | Conversion::Round) => Ok(Value::Null),
             (Some(text), Conversion::Value | Conversion::Round)
@@ -442,7 +572,38 @@ impl ColumnMapping {
         }
     }
 
+    /// Combines the parts of the event time, unless it has none or one is empty. An error includes a column.
+    fn split_time<'r>(
+        &self,
+        cell: impl Fn(usize) -> Option<&'r str>,
+    ) -> Result<Option<i64>, (usize, String)> {
+        let parts = self.time_parts.iter().map(|column| cell(*column).map(str::trim));
+        let Some(parts) = parts.collect::<Option<Vec<_>>>() else { return Ok(None) };
+        let (date_us, clock) = match parts[..] {
+            [date, clock] => (self.time(date), Some(clock)),
+            [year, month, day, ref rest @ ..] => {
+                let date = format!("{year}-{month}-{day}");
+                let date_us = parse_time(&date).ok_or_else(|| format!("invalid date '{date:.40}'"));
+                (date_us, rest.first().copied())
+            }
+            _ => return Ok(None),
+        };
+
+        let date_us = date_us.map_err(|reason| (self.time_parts[0], reason))?;
+        let Some(clock) = clock else { return Ok(Some(date_us)) };
+        let error = || (self.time_parts[parts.len() - 1], format!("invalid time of day '{clock:.40}'"));
+        Ok(Some(date_us + parse_clock(clock).ok_or_else(error)?))
+    }
+
     fn time(&self, text: &str) -> Result<i64, String> {
+        if let Some(unit_us) = self.options.time_unit_us
+            && let Some(count) = plain_number(text, self.options.number_format.unwrap_or_default())
+            && let Ok(count) = count.parse::<f64>()
+            && count.is_finite()
+        {
+            return Ok(ORIGIN_US + ((count * unit_us as f64) as i64).clamp(i64::MIN / 4, i64::MAX / 4));
+        }
+
         let formatted = self.options.time_format.as_ref().and_then(|format| parse_with(format, text));
         formatted.or_else(|| parse_time(text)).ok_or_else(|| {
             format!(
@@ -452,7 +613,8 @@ impl ColumnMapping {
     }
 }
 
-/// Returns whether `text` is a common spelling of NULL. In a string column, it is an ordinary value.
+/// Returns whether `text` is a common spelling of NULL. In a string column, it is an ordinary value
+/// unless the options list it.
 #[inline]
 pub fn is_null_marker(text: &str) -> bool {
     matches!(text, "NA" | "N/A" | "n/a" | "#N/A" | "NULL" | "null" | "None" | "NaN" | "nan" | "NaT")

@@ -1,13 +1,15 @@
 //! Metrics for reports and backtests: rule performance, and the differences between two versions.
 
+use crate::evidence::Evidence;
 use crate::ranking::{ScoredEvent, UNSCORED};
 use crate::results::{
-    ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, OutcomePerformance, PolicyPerformance,
-    RulePerformance, RulesetComparison,
+    Accuracy, ActionChange, ControlGroupTotals, DetectionMetrics, ExampleEvent, LabelTotal,
+    OutcomePerformance, PolicyPerformance, RulePerformance, RulesetComparison, UnknownEvents,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
 use tollgate_casework::{explanation::numeric, responses::Numeric};
+use tollgate_learning::estimates::{Counts, Truth};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
     Policy,
@@ -24,11 +26,11 @@ const EXAMPLES_MAX: usize = 5;
 
 /// A decided event with its label and amount.
 pub(crate) struct Sample<'a> {
-    policy: &'a Policy,
+    pub(crate) policy: &'a Policy,
     id: &'a DecisionId,
     decision: &'a StoredDecision<'a>,
     label: Option<&'a str>,
-    is_fraud: bool,
+    evidence: Evidence,
     money: Decimal,
 }
 
@@ -39,12 +41,17 @@ impl<'a> Sample<'a> {
         id: &'a DecisionId,
         decision: &'a StoredDecision<'a>,
         label: Option<&'a str>,
+        evidence: Evidence,
     ) -> Sample<'a> {
         let money = match policy.event.money.map(|money| convert(&decision.event[money], Type::Decimal)) {
             Some(Ok(Value::Decimal(money))) => money,
             _ => Decimal(0),
         };
-        Sample { policy, id, decision, label, is_fraud: policy.event.is_fraud(label), money }
+        Sample { policy, id, decision, label, evidence, money }
+    }
+
+    fn is_fraud(&self) -> bool {
+        self.evidence.truth == Truth::Fraud
     }
 
     pub(crate) fn unscored(&self) -> ScoredEvent {
@@ -53,7 +60,7 @@ impl<'a> Sample<'a> {
             money: self.money.to_f64(),
             entity: FxBuildHasher.hash_one(text_of(&self.decision.event[self.policy.home()])),
             day: self.decision.at_us.div_euclid(MICROS_PER_DAY) as i32,
-            is_fraud: self.is_fraud,
+            evidence: self.evidence,
         }
     }
 
@@ -113,27 +120,25 @@ impl Total {
 struct FraudTotals {
     all: Total,
     frauds: Total,
+    counts: Counts,
 }
 
 impl FraudTotals {
     fn add(&mut self, sample: &Sample<'_>) {
         self.all.add(sample);
-        if sample.is_fraud {
+        self.counts.add(sample.evidence.truth, sample.evidence.weight());
+        if sample.is_fraud() {
             self.frauds.add(sample);
         }
     }
 
     fn metrics(self, overall: FraudTotals) -> DetectionMetrics {
-        let ratio =
-            |whole: u64| (whole > 0).then(|| (self.frauds.events as f64 / whole as f64 * 1e4).round() / 1e4);
         DetectionMetrics {
             hits: self.all.events,
             money: self.all.money(),
-            frauds: self.frauds.events,
             fraud_money: self.frauds.money(),
             frauds_missed: overall.frauds.events - self.frauds.events,
-            precision: ratio(self.all.events),
-            recall: ratio(overall.frauds.events),
+            accuracy: Accuracy::new(&self.counts, &overall.counts),
         }
     }
 }
@@ -145,7 +150,8 @@ pub(crate) struct RuleMetrics {
     pub(crate) declines: u64,
     /// The number of fraudulent events that no other rule caught.
     unique_catches: u64,
-    pub(crate) last_fraud_us: Option<i64>,
+    /// The time of the last match that is not known to be genuine.
+    pub(crate) last_possible_fraud_us: Option<i64>,
 }
 
 /// The performance metrics of one policy version.
@@ -153,6 +159,8 @@ pub(crate) struct RuleMetrics {
 pub(crate) struct Scorecard {
     all: FraudTotals,
     declined: FraudTotals,
+    control_group: FraudTotals,
+    unknown: UnknownEvents,
     /// The totals of each outcome by currency code, which is empty if the policy declares none.
     outcomes: BTreeMap<String, [FraudTotals; Outcome::ALL.len()]>,
     reviews: u64,
@@ -176,6 +184,15 @@ impl Scorecard {
         let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.all.add(sample);
+        match sample.evidence.truth {
+            Truth::Stopped => self.unknown.stopped += 1,
+            Truth::InReview => self.unknown.in_review += 1,
+            Truth::Recent => self.unknown.recent += 1,
+            Truth::Genuine | Truth::Fraud => {}
+        }
+        if sample.decision.is_in_control_group() {
+            self.control_group.add(sample);
+        }
 
         let currency = sample.policy.event.currency_of(&sample.decision.event).unwrap_or_default();
         match self.outcomes.get_mut(&*currency) {
@@ -186,7 +203,7 @@ impl Scorecard {
         self.reviews += u64::from(outcome == Outcome::Review);
         if outcome != Outcome::Accept {
             self.declined.add(sample);
-        } else if sample.is_fraud {
+        } else if sample.is_fraud() {
             self.missed.add(sample);
         }
 
@@ -194,15 +211,15 @@ impl Scorecard {
             let known = sample.policy.logic.rules.iter().find(|rule| rule.name == **name);
             known.is_none_or(|rule| sample.policy.logic.is_adverse(rule))
         };
-        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_adverse(name)).collect();
+        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud() && is_adverse(name)).collect();
 
         for name in rules {
             let rule = self.rules.entry(name.to_string()).or_default();
             rule.hits.add(sample);
             rule.declines += u64::from(outcome != Outcome::Accept);
-            if sample.is_fraud {
-                rule.unique_catches += u64::from(catchers == [name]);
-                rule.last_fraud_us = rule.last_fraud_us.max(Some(at_us));
+            rule.unique_catches += u64::from(catchers == [name]);
+            if sample.evidence.truth != Truth::Genuine {
+                rule.last_possible_fraud_us = rule.last_possible_fraud_us.max(Some(at_us));
             }
         }
     }
@@ -249,6 +266,7 @@ impl Scorecard {
                 money: totals.all.money(),
                 frauds: totals.frauds.events,
                 fraud_money: totals.frauds.money(),
+                unknown: totals.counts.unknown.count,
             })
         });
 
@@ -259,6 +277,14 @@ impl Scorecard {
             decisions: self.decisions(),
             frauds: self.frauds(),
             fraud_money: self.all.frauds.money(),
+            genuine: self.all.counts.genuine.count,
+            unknown: self.unknown,
+            control_group: (self.control_group.all.events > 0).then(|| ControlGroupTotals {
+                decisions: self.control_group.all.events,
+                money: self.control_group.all.money(),
+                frauds: self.control_group.frauds.events,
+                fraud_money: self.control_group.frauds.money(),
+            }),
             declined: self.declined.metrics(self.all),
             outcomes: outcomes.filter(|totals| totals.decisions > 0).collect(),
             reviews_a_day: (self.reviews as f64 / self.period_days() * 10.0).round() / 10.0,
@@ -293,12 +319,12 @@ impl Comparison {
         action: &str,
         rules: &[Cow<'_, str>],
     ) {
-        let original = &sample.decision.evaluation;
-        self.before.add(sample, original.outcome, &original.rules);
+        let (original_outcome, original_action) = sample.decision.ruling();
+        self.before.add(sample, original_outcome, &sample.decision.evaluation.rules);
         self.after.add(sample, outcome, rules);
 
-        if original.action != action {
-            let change = self.changes.entry((original.action.to_string(), action.to_string())).or_default();
+        if original_action != action {
+            let change = self.changes.entry((original_action.to_string(), action.to_string())).or_default();
             change.total.add(sample);
             change.by_label.entry(sample.label.map(str::to_string)).or_default().add(sample);
             change.entities.insert(sample.entity_key());

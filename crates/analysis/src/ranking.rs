@@ -2,13 +2,19 @@
 //!
 //! Average precision and ROC AUC follow scikit-learn's `average_precision_score` and `roc_auc_score`. Entity
 //! precision follows the "card precision top-k" of the Fraud Detection Handbook (Le Borgne et al., chapter
-//! 4). No result depends on the order in which events are added.
+//! 4). Events whose outcome is unknown count toward the review load, but not toward any ratio. No result
+//! depends on the order in which events are added.
 
-use crate::spill::{Scratch, Sorted, Sorter, ordered, signed};
+use crate::{
+    evidence::Evidence,
+    results::Accuracy,
+    spill::{Scratch, Sorted, Sorter, ordered, signed},
+};
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, rc::Rc};
 use tollgate_casework::responses::nan_if_null;
+use tollgate_learning::estimates::{Counts, Estimate, Truth};
 use tollgate_rules::model::iso;
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 use utoipa::ToSchema;
@@ -19,7 +25,7 @@ const FLAGGED_FRACTIONS: [f64; 10] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0
 /// The minimum distance between the reported points of a curve.
 const CURVE_STEP: f64 = 0.01;
 
-/// The ranking performance of one score. Events without a fraud label count as genuine.
+/// The ranking performance of one score.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ScorePerformance {
     /// A model's name, `decision.score`, or `decision.outcome` for a policy that has neither. Outcomes rank
@@ -27,10 +33,15 @@ pub struct ScorePerformance {
     pub score: String,
     pub events: u64,
     pub frauds: u64,
+    /// The number of events that are neither fraud nor genuine.
+    pub unknown: u64,
     /// The number of events without a score, which are ranked last.
     pub unscored: u64,
     /// The area under the precision-recall curve, or null if no event is fraud.
     pub average_precision: Option<f64>,
+    /// The 95% confidence interval of the average precision.
+    #[schema(value_type = Option<Vec<f64>>)]
+    pub average_precision_interval: Option<[f64; 2]>,
     /// The area under the ROC curve, or null unless there are both fraudulent and genuine events.
     pub roc_auc: Option<f64>,
     /// The number of top-ranked events or entities per day that precision at k considers.
@@ -39,6 +50,7 @@ pub struct ScorePerformance {
     pub precision_at_k: f64,
     /// The mean of the daily values.
     pub entity_precision_at_k: f64,
+    /// The days on which any of the top k events has a known outcome.
     pub days: Vec<DailyPrecision>,
     /// The effect of flagging the events at or above selected scores, highest score first.
     pub thresholds: Vec<ThresholdMetrics>,
@@ -60,7 +72,8 @@ pub struct DailyPrecision {
     pub entity_precision_at_k: f64,
 }
 
-/// The effect of flagging every event whose score is at least `threshold`.
+/// The effect of flagging every event whose score is at least `threshold`. For `decision.score`, an event
+/// that a rule with precedence has decided keeps its outcome at every threshold.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ThresholdMetrics {
     #[serde(deserialize_with = "nan_if_null")]
@@ -69,11 +82,8 @@ pub struct ThresholdMetrics {
     /// The review load: flagged events per day that has events.
     #[serde(deserialize_with = "nan_if_null")]
     pub flagged_per_day: f64,
-    /// The number of flagged events that are fraud.
-    pub frauds: u64,
-    pub precision: f64,
-    /// The fraction of fraudulent events that are flagged, or null if there are none.
-    pub recall: Option<f64>,
+    #[serde(flatten)]
+    pub accuracy: Accuracy,
     /// The amount of the flagged fraud.
     #[serde(deserialize_with = "nan_if_null")]
     pub fraud_money: f64,
@@ -103,10 +113,18 @@ pub(crate) struct ScoredEvent {
     pub(crate) entity: u64,
     /// Days since the Unix epoch.
     pub(crate) day: i32,
-    pub(crate) is_fraud: bool,
+    pub(crate) evidence: Evidence,
 }
 
 pub(crate) const UNSCORED: f64 = f64::NEG_INFINITY;
+
+/// The scores of events whose outcome does not depend on the threshold.
+pub(crate) const ALWAYS_FLAGGED: f64 = f64::INFINITY;
+pub(crate) const NEVER_FLAGGED: f64 = f64::MIN;
+
+/// The offsets in the last part of a sort key. Its low bits make the key unique.
+const TRUTH_SHIFT: u32 = 41;
+const PROBABILITY_SHIFT: u32 = 44;
 
 /// The events of one score. They sort by day and descending score. The other key parts make the order
 /// deterministic.
@@ -127,10 +145,12 @@ impl ScoredEvents {
         ScoredEvents { events: Sorter::new(scratch), days: BTreeMap::new(), unscored: 0 }
     }
 
-    pub(crate) fn push(&mut self, ScoredEvent { score, money, entity, day, is_fraud }: ScoredEvent) {
+    pub(crate) fn push(&mut self, ScoredEvent { score, money, entity, day, evidence }: ScoredEvent) {
         // Adding zero turns -0.0 into 0.0.
         let rank = !ordered(total_order((score + 0.0).to_bits().cast_signed()));
-        let last = self.events.inserts() << 1 | u64::from(is_fraud);
+        let last = u64::from(evidence.per_million) << PROBABILITY_SHIFT
+            | (evidence.truth as u64) << TRUTH_SHIFT
+            | self.events.inserts();
         self.events.insert([ordered(day.into()), rank, entity, money.to_bits(), last], &[]);
         *self.days.entry(day).or_default() += 1;
         self.unscored += u64::from(score == UNSCORED);
@@ -149,7 +169,9 @@ impl Ranked<'_> {
         let Ranked { events, day } = self;
         events.with_prefix(&[ordered(day.into())]).map(move |([_, rank, entity, money, last], _)| {
             let score = f64::from_bits(total_order(signed(!rank)).cast_unsigned());
-            ScoredEvent { score, money: f64::from_bits(money), entity, day, is_fraud: last & 1 == 1 }
+            let truth = Truth::ALL[(last >> TRUTH_SHIFT & 7) as usize];
+            let evidence = Evidence { truth, per_million: (last >> PROBABILITY_SHIFT) as u32 };
+            ScoredEvent { score, money: f64::from_bits(money), entity, day, evidence }
         })
     }
 }
@@ -158,19 +180,26 @@ impl Ranked<'_> {
 #[derive(Clone, Copy, Default)]
 struct Cutoff {
     score: f64,
-    frauds: u64,
-    genuine: u64,
+    counts: Counts,
     fraud_money: f64,
     genuine_money: f64,
 }
 
 impl Cutoff {
     fn flagged(&self) -> u64 {
-        self.frauds + self.genuine
+        self.counts.events()
     }
 
-    fn precision(&self) -> f64 {
-        self.frauds as f64 / self.flagged() as f64
+    fn frauds(&self) -> f64 {
+        self.counts.frauds.weight
+    }
+
+    fn genuine(&self) -> f64 {
+        self.counts.genuine.weight
+    }
+
+    fn is_threshold(&self) -> bool {
+        self.score > NEVER_FLAGGED && self.score < ALWAYS_FLAGGED
     }
 }
 
@@ -182,12 +211,11 @@ fn cutoffs(events: Ranked<'_>) -> impl Iterator<Item = (Cutoff, Cutoff)> {
         let above = total;
         total.score = events.peek()?.score;
         while let Some(event) = events.next_if(|event| event.score.to_bits() == total.score.to_bits()) {
-            if event.is_fraud {
-                total.frauds += 1;
-                total.fraud_money += event.money;
-            } else {
-                total.genuine += 1;
-                total.genuine_money += event.money;
+            total.counts.add(event.evidence.truth, event.evidence.weight());
+            match event.evidence.truth.is_fraud() {
+                Some(true) => total.fraud_money += event.money,
+                Some(false) => total.genuine_money += event.money,
+                None => {}
             }
         }
 
@@ -207,6 +235,7 @@ fn ratio(part: f64, whole: f64) -> Option<f64> {
 pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days: f64) -> ScorePerformance {
     let ScoredEvents { events, days, unscored } = events;
     let events = events.finish();
+    let period_days = period_days.min(days.len() as f64);
     let days = daily_precision(&events, days, k);
     let mean = |value: fn(&DailyPrecision) -> f64| {
         ratio(days.iter().map(value).sum(), days.len() as f64).unwrap_or_default()
@@ -220,24 +249,33 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
     let mut precision_sum = 0.0;
     let mut ordered_pairs = 0.0;
     for (above, cutoff) in cutoffs(events) {
-        precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
-        ordered_pairs +=
-            (cutoff.genuine - above.genuine) as f64 * (cutoff.frauds + above.frauds) as f64 / 2.0;
+        if cutoff.frauds() > above.frauds() {
+            precision_sum +=
+                (cutoff.frauds() - above.frauds()) * cutoff.frauds() / cutoff.counts.known_weight();
+        }
+        ordered_pairs += (cutoff.genuine() - above.genuine()) * (cutoff.frauds() + above.frauds()) / 2.0;
         all = cutoff;
     }
+
+    // Boyd, Eng and Page (2013) treat the area as a proportion among the positive examples.
+    let area = (all.frauds() > 0.0).then(|| (precision_sum / all.frauds()).min(1.0));
+    let area = area.map(|area| Estimate::new(area, all.counts.frauds.effective_size()).rounded());
+    let (average_precision, average_precision_interval) = area.unzip();
 
     ScorePerformance {
         score,
         events: all.flagged(),
-        frauds: all.frauds,
+        frauds: all.counts.frauds.count,
+        unknown: all.counts.unknown.count,
         unscored,
-        average_precision: ratio(precision_sum, all.frauds as f64),
-        roc_auc: ratio(ordered_pairs, all.frauds as f64 * all.genuine as f64),
+        average_precision,
+        average_precision_interval,
+        roc_auc: ratio(ordered_pairs, all.frauds() * all.genuine()),
         k,
         precision_at_k: mean(|day| day.precision_at_k),
         entity_precision_at_k: mean(|day| day.entity_precision_at_k),
-        thresholds: thresholds(events, &all, period_days.min(days.len() as f64)),
-        threshold_curve: threshold_curve(events, &all, period_days.min(days.len() as f64)),
+        thresholds: thresholds(events, &all, period_days),
+        threshold_curve: threshold_curve(events, &all, period_days),
         curve: curve(events, &all),
         days,
     }
@@ -249,14 +287,14 @@ fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> 
     let measure_day = |(day, count): (i32, usize)| {
         let events = Ranked { events, day };
         let places = k.min(count) as u64;
-        let frauds =
-            cutoffs(events).find(|(_, last)| last.flagged() >= places).map_or(0.0, |(above, last)| {
-                let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
-                above.frauds as f64 + share * (last.frauds - above.frauds) as f64
-            });
+        let (above, last) = cutoffs(events).find(|(_, last)| last.flagged() >= places)?;
+        let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
+        let among_top = |total: fn(&Cutoff) -> f64| total(&above) + share * (total(&last) - total(&above));
+        let precision_at_k = ratio(among_top(Cutoff::frauds), among_top(|it| it.counts.known_weight()))?;
 
         let mut top = FxHashSet::default();
-        for event in events.iter().filter(|event| !caught.contains(&event.entity)) {
+        let known = events.iter().filter(|event| event.evidence.truth.is_fraud().is_some());
+        for event in known.filter(|event| !caught.contains(&event.entity)) {
             if top.len() == k {
                 break;
             }
@@ -264,17 +302,18 @@ fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> 
         }
 
         let known = caught.len();
-        let hits = events.iter().filter(|event| event.is_fraud && top.contains(&event.entity));
+        let hits =
+            events.iter().filter(|event| event.evidence.truth == Truth::Fraud && top.contains(&event.entity));
         caught.extend(hits.map(|event| event.entity));
 
-        DailyPrecision {
+        Some(DailyPrecision {
             day: format!("{:.10}", iso(i64::from(day) * MICROS_PER_DAY)),
-            precision_at_k: ratio(frauds, places as f64).unwrap_or_default(),
+            precision_at_k,
             entity_precision_at_k: ratio((caught.len() - known) as f64, top.len() as f64).unwrap_or_default(),
-        }
+        })
     };
 
-    days.into_iter().map(measure_day).collect()
+    days.into_iter().filter_map(measure_day).collect()
 }
 
 fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
@@ -282,13 +321,13 @@ fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetri
     let targets = FLAGGED_FRACTIONS.map(|fraction| (fraction * all.flagged() as f64) as u64);
     let is_selected = |(above, cutoff): &(Cutoff, Cutoff)| {
         let is_reached = |target| (above.flagged()..cutoff.flagged()).contains(target);
-        cutoff.score != UNSCORED && (has_few_scores || targets.iter().any(is_reached))
+        cutoff.is_threshold() && (has_few_scores || targets.iter().any(is_reached))
     };
     cutoffs(events).filter(is_selected).map(|(_, cutoff)| threshold_metrics(&cutoff, all, days)).collect()
 }
 
 fn threshold_curve(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
-    let scored = || cutoffs(events).map(|(_, cutoff)| cutoff).filter(|cutoff| cutoff.score != UNSCORED);
+    let scored = || cutoffs(events).map(|(_, cutoff)| cutoff).filter(Cutoff::is_threshold);
     let has_few_scores = scored().nth(101).is_none();
     let mut points = Vec::<ThresholdMetrics>::new();
     let mut remaining = scored().peekable();
@@ -309,9 +348,7 @@ fn threshold_metrics(cutoff: &Cutoff, all: &Cutoff, days: f64) -> ThresholdMetri
         threshold: cutoff.score,
         flagged: cutoff.flagged(),
         flagged_per_day: (cutoff.flagged() as f64 / days * 10.0).round() / 10.0,
-        frauds: cutoff.frauds,
-        precision: round(cutoff.precision()),
-        recall: ratio(cutoff.frauds as f64, all.frauds as f64),
+        accuracy: Accuracy::new(&cutoff.counts, &all.counts),
         fraud_money: round(cutoff.fraud_money),
         missed_money: round(all.fraud_money - cutoff.fraud_money),
         genuine_money: round(cutoff.genuine_money),
@@ -321,10 +358,10 @@ fn threshold_metrics(cutoff: &Cutoff, all: &Cutoff, days: f64) -> ThresholdMetri
 fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
     let mut points: Vec<CurvePoint> = Vec::new();
     for (_, cutoff) in cutoffs(events) {
-        let Some(recall) = ratio(cutoff.frauds as f64, all.frauds as f64) else { break };
-        let Some(false_positive_rate) = ratio(cutoff.genuine as f64, all.genuine as f64) else { break };
+        let Some(recall) = ratio(cutoff.frauds(), all.frauds()) else { break };
+        let Some(false_positive_rate) = ratio(cutoff.genuine(), all.genuine()) else { break };
+        let Some(precision) = ratio(cutoff.frauds(), cutoff.counts.known_weight()) else { continue };
 
-        let precision = round(cutoff.precision());
         let is_distant = |last: &CurvePoint| {
             let progress = recall - last.recall + false_positive_rate - last.false_positive_rate;
             progress + (precision - last.precision).abs() >= CURVE_STEP
@@ -341,13 +378,16 @@ fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use tollgate_rules::model::MILLION;
 
     /// Measures `(day, entity, score, is_fraud)` tuples, each with an amount of 10.
     fn run(events: &[(i32, u64, f64, bool)], k: usize) -> ScorePerformance {
         let scratch: Rc<dyn Scratch> = Rc::new(crate::MemoryScratch { buffer_bytes: 500 });
         let mut scored = ScoredEvents::new(&scratch);
         for &(day, entity, score, is_fraud) in events {
-            scored.push(ScoredEvent { score, money: 10.0, entity, day, is_fraud });
+            let truth = if is_fraud { Truth::Fraud } else { Truth::Genuine };
+            let evidence = Evidence { truth, per_million: MILLION };
+            scored.push(ScoredEvent { score, money: 10.0, entity, day, evidence });
         }
 
         measure(String::new(), scored, k, 3.0)
@@ -368,7 +408,7 @@ mod tests {
         let result = run(&[(0, 1, UNSCORED, true), (0, 2, -5.0, false), (1, 3, 0.5, true)], 1);
         assert_eq!((result.unscored, result.roc_auc), (1, Some(0.5)));
         let [_, last] = &result.thresholds[..] else { panic!("{result:?}") };
-        assert_eq!((last.threshold, last.flagged_per_day, last.recall), (-5.0, 1.0, Some(0.5)));
+        assert_eq!((last.threshold, last.flagged_per_day, last.accuracy.recall), (-5.0, 1.0, Some(0.5)));
         assert_eq!([last.fraud_money, last.missed_money, last.genuine_money], [10.0; 3]);
     }
 
@@ -381,9 +421,37 @@ mod tests {
         let few = curve(101);
         let many = curve(500);
         assert!(few.iter().map(|point| point.flagged).eq(1..=101));
-        assert_eq!((few[21].threshold, few[21].precision, few[21].recall), (79.0, 0.5, Some(1.0)));
+        assert_eq!(
+            (few[21].threshold, few[21].accuracy.precision, few[21].accuracy.recall),
+            (79.0, Some(0.5), Some(1.0))
+        );
         assert!((50..100).contains(&many.len()), "{}", many.len());
         assert_eq!((many[0].flagged, many[many.len() - 1].flagged), (1, 500));
+    }
+
+    #[test]
+    fn a_weighted_event_counts_like_the_events_that_it_represents() {
+        let events = [(0, 1, 9.0, true), (0, 2, 5.0, false), (0, 3, 1.0, true), (0, 4, 0.0, false)];
+        let repeated = run(&[&events[..], &events[..2], &events[..2], &events[..2]].concat(), 1);
+
+        let scratch: Rc<dyn Scratch> = Rc::new(crate::MemoryScratch { buffer_bytes: 500 });
+        let mut scored = ScoredEvents::new(&scratch);
+        for (score, truth, per_million) in [
+            (9.0, Truth::Fraud, MILLION / 4),
+            (9.0, Truth::Stopped, 0),
+            (7.0, Truth::InReview, MILLION),
+            (5.0, Truth::Genuine, MILLION / 4),
+            (1.0, Truth::Fraud, MILLION),
+            (0.0, Truth::Genuine, MILLION),
+        ] {
+            let evidence = Evidence { truth, per_million };
+            scored.push(ScoredEvent { score, money: 1.0, entity: 1, day: 0, evidence });
+        }
+
+        let weighted = measure(String::new(), scored, 1, 1.0);
+        assert_eq!(weighted.unknown, 2);
+        assert_eq!(weighted.average_precision, repeated.average_precision);
+        assert_eq!(weighted.roc_auc, repeated.roc_auc);
     }
 
     #[test]

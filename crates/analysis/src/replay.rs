@@ -4,6 +4,7 @@
 //! event with the production code, and writes its row and side effects.
 
 use crate::{
+    evidence::{Evidence, LabelClock},
     import,
     offline::histories::{History, PrebuiltInputs},
     spill::{Scratch, or_raise},
@@ -77,6 +78,7 @@ pub(crate) struct Replayed<'a> {
     pub(crate) decision: &'a StoredDecision<'a>,
     /// The event's final label.
     pub(crate) label: Option<&'a str>,
+    pub(crate) evidence: Evidence,
     pub(crate) evaluation: &'a Evaluation<'a>,
     pub(crate) observations: &'a Observations,
 }
@@ -84,6 +86,7 @@ pub(crate) struct Replayed<'a> {
 /// A private store that stands in for the partitions of a server.
 pub(crate) struct Sandbox {
     pub(crate) store: Store,
+    clock: LabelClock,
     buffers: Buffers,
     effects: Vec<u8>,
     /// The size of the effects since the last flush, which approximates the growth of the store.
@@ -96,12 +99,18 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     /// Creates an empty store. `TIERED` tables and those of `policies` move to `scratch` as they grow.
-    pub(crate) fn new(catalog: &Arc<Catalog>, policies: &[&Policy], scratch: &Rc<dyn Scratch>) -> Sandbox {
+    pub(crate) fn new(
+        catalog: &Arc<Catalog>,
+        policies: &[&Policy],
+        scratch: &Rc<dyn Scratch>,
+        clock: LabelClock,
+    ) -> Sandbox {
         let declared = (0..).zip(&catalog.tables).filter(|(_, table)| table.tiered).map(|(id, _)| id);
         let growing = policies.iter().copied().flat_map(tiering::growing_tables);
         let growing = growing.filter(|table| tier::obstacle(catalog.table(*table)).is_none());
         Sandbox {
             store: Store::new(catalog.clone()),
+            clock,
             buffers: Buffers::default(),
             effects: Vec::new(),
             written_bytes: 0,
@@ -137,6 +146,14 @@ impl Sandbox {
 
         let (mut evaluation, hits) = self.evaluate(policy, &decided.decision, origin)?;
 
+        // Later events saw that the control group let this one through.
+        let is_passed = decided.decision.is_in_control_group() && evaluation.outcome.is_declined();
+        let actual = &decided.decision.evaluation;
+        let ruling = is_passed.then(|| {
+            let outcome = mem::replace(&mut evaluation.outcome, actual.outcome);
+            (outcome, mem::replace(&mut evaluation.action, actual.action.clone()))
+        });
+
         // The writes must see the new decision, whereas the caller compares it with the original.
         let observations = mem::take(&mut decided.decision.observations);
         mem::swap(&mut decided.decision.evaluation, &mut evaluation);
@@ -145,6 +162,9 @@ impl Sandbox {
             .and_then(|()| self.write(policy, decided, origin, Some(&hits.counted)));
         mem::swap(&mut decided.decision.evaluation, &mut evaluation);
         decided.decision.observations = observations;
+        if let Some(ruling) = ruling {
+            (evaluation.outcome, evaluation.action) = ruling;
+        }
 
         Ok(match written {
             Ok(()) => ReplayOutcome::Decided(evaluation),
@@ -160,7 +180,16 @@ impl Sandbox {
         label: Option<&'a str>,
         evaluation: &'a Evaluation<'a>,
     ) -> Replayed<'a> {
-        Replayed { policy, id, decision, label, evaluation, observations: &self.buffers.observations }
+        let evidence = Evidence::new(policy, decision, label, self.clock);
+        Replayed {
+            policy,
+            id,
+            decision,
+            label,
+            evidence,
+            evaluation,
+            observations: &self.buffers.observations,
+        }
     }
 
     /// Keeps the allocations of a replayed event for the next one.

@@ -3,6 +3,7 @@
 
 use crate::{
     HistorySnapshot, Labels, Period, Progress,
+    evidence::Evidence,
     metrics::{Comparison, Sample, Scorecard},
     policies_with_decisions,
     results::{
@@ -25,7 +26,7 @@ use tollgate_rules::{
 };
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
-/// A rule is reported as idle if it matched no fraud during this period before the last event.
+/// A rule is reported as idle if it matched only genuine events during this period before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
 /// Builds the report for a pack. docs/guides/investigations.md describes the result.
@@ -125,11 +126,12 @@ impl Report {
 
         decision.adapt_to(&policy.event);
         let label = self.labels.get(id, &decision.event[policy.home()]);
-        let sample = Sample::new(policy, id, &decision, label.as_deref());
-        self.scores.add(&sample, &decision.evaluation, observed);
+        let evidence = Evidence::new(policy, &decision, label.as_deref(), snapshot.clock);
+        let sample = Sample::new(policy, id, &decision, label.as_deref(), evidence);
+        self.scores.add(&sample, &decision.evaluation, decision.ruling().0, observed);
 
         for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
-            scorecard.add(&sample, decision.evaluation.outcome, &decision.evaluation.rules);
+            scorecard.add(&sample, decision.ruling().0, &decision.evaluation.rules);
         }
 
         if let Some(shadow) = &decision.extras.shadow {
@@ -180,7 +182,7 @@ impl Report {
             .iter()
             .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_adverse(rule));
         let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
-        idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
+        idle.retain(|rule| self.all.rule(rule).last_possible_fraud_us < since_us);
         let untested = self.untested_rules(snapshot, policy, idle.clone());
         idle.retain(|rule| !untested.contains(rule));
 

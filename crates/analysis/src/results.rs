@@ -3,6 +3,7 @@
 use crate::ranking::ScorePerformance;
 use serde::{Deserialize, Serialize};
 use tollgate_casework::responses::Numeric;
+use tollgate_learning::estimates::{Counts, Estimate};
 use tollgate_rules::runtime::guards::ByRule;
 use utoipa::ToSchema;
 
@@ -57,7 +58,7 @@ pub struct PolicyReport {
     pub versions: Vec<VersionPerformance>,
     /// The results of each shadow version, oldest first.
     pub shadows: Vec<ShadowComparison>,
-    /// The rules that caught no fraud in the 90 days before the last event.
+    /// The rules that matched no fraud or unknown event in the 90 days before the last event.
     pub idle_rules: Vec<String>,
     /// The rules that run after the decision, which are not measured.
     pub later_rules: Vec<String>,
@@ -108,6 +109,11 @@ pub struct PolicyPerformance {
     pub frauds: u64,
     /// The total amount of those events, or null on overflow.
     pub fraud_money: Option<Numeric>,
+    pub genuine: u64,
+    /// The events that are neither fraud nor genuine.
+    pub unknown: UnknownEvents,
+    /// The declines that the control group let through, if any. Elsewhere, they count as declined.
+    pub control_group: Option<ControlGroupTotals>,
     /// The metrics of all events that were not accepted.
     pub declined: DetectionMetrics,
     /// The totals by outcome and currency. The other amounts are meaningful only if there is one currency.
@@ -117,6 +123,67 @@ pub struct PolicyPerformance {
     pub rules: Vec<RulePerformance>,
     /// The earliest fraudulent events that were accepted.
     pub missed: Vec<ExampleEvent>,
+}
+
+/// The numbers of unlabeled events whose outcome is unknown.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UnknownEvents {
+    /// The events that were declined, and so cannot be charged back.
+    pub stopped: u64,
+    /// The events that were sent to review, and have no verdict.
+    pub in_review: u64,
+    /// The accepted events that are younger than the policy's label delay.
+    pub recent: u64,
+}
+
+/// The cost of a control group.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ControlGroupTotals {
+    pub decisions: u64,
+    /// The total amount, or null on overflow.
+    pub money: Option<Numeric>,
+    /// The number of events labeled as fraud.
+    pub frauds: u64,
+    /// Their total amount, or null on overflow.
+    pub fraud_money: Option<Numeric>,
+}
+
+/// The outcomes of a set of matched events. The counts are observed, whereas precision and recall are
+/// estimates in which each event of a control group represents several declines.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Accuracy {
+    /// The number of matched events labeled as fraud.
+    pub frauds: u64,
+    pub genuine: u64,
+    /// The number of matched events whose outcome is unknown. Precision and recall ignore them.
+    pub unknown: u64,
+    /// The fraction of matched events that are fraud, or null if no outcome is known.
+    pub precision: Option<f64>,
+    /// The 95% confidence interval of the precision.
+    #[schema(value_type = Option<Vec<f64>>)]
+    pub precision_interval: Option<[f64; 2]>,
+    /// The fraction of fraudulent events that matched, or null if there are none or no outcome is known.
+    pub recall: Option<f64>,
+    /// The 95% confidence interval of the recall.
+    #[schema(value_type = Option<Vec<f64>>)]
+    pub recall_interval: Option<[f64; 2]>,
+}
+
+impl Accuracy {
+    /// Returns the accuracy of the `matched` subset of `all` events.
+    pub fn new(matched: &Counts, all: &Counts) -> Accuracy {
+        let (precision, precision_interval) = matched.precision().map(Estimate::rounded).unzip();
+        let (recall, recall_interval) = matched.recall(all).map(Estimate::rounded).unzip();
+        Accuracy {
+            frauds: matched.frauds.count,
+            genuine: matched.genuine.count,
+            unknown: matched.unknown.count,
+            precision,
+            precision_interval,
+            recall,
+            recall_interval,
+        }
+    }
 }
 
 /// The events with one outcome and currency.
@@ -132,6 +199,8 @@ pub struct OutcomePerformance {
     pub frauds: u64,
     /// Their total amount, or null on overflow.
     pub fraud_money: Option<Numeric>,
+    /// The number of events that are neither fraud nor genuine.
+    pub unknown: u64,
 }
 
 /// The fraud detection metrics of a set of matched events.
@@ -141,16 +210,12 @@ pub struct DetectionMetrics {
     pub hits: u64,
     /// Their total amount, or null on overflow.
     pub money: Option<Numeric>,
-    /// The number of matched events labeled as fraud.
-    pub frauds: u64,
-    /// Their total amount, or null on overflow.
+    /// The total amount of the matched fraud, or null on overflow.
     pub fraud_money: Option<Numeric>,
     /// The number of fraudulent events that did not match.
     pub frauds_missed: u64,
-    /// The fraction of matched events that are fraud, or null if none matched.
-    pub precision: Option<f64>,
-    /// The fraction of fraudulent events that matched, or null if there are none.
-    pub recall: Option<f64>,
+    #[serde(flatten)]
+    pub accuracy: Accuracy,
 }
 
 /// The performance of one rule.

@@ -3,13 +3,16 @@
 use crate::{
     Scratch,
     metrics::Sample,
-    ranking::{self, ScorePerformance, ScoredEvent, ScoredEvents, UNSCORED},
+    ranking::{self, ALWAYS_FLAGGED, NEVER_FLAGGED, ScorePerformance, ScoredEvent, ScoredEvents, UNSCORED},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, num::NonZeroUsize, rc::Rc};
 use tollgate_cel::{Kind, Observations};
 use tollgate_procedures::{abort::Abort, transaction::Outcome};
-use tollgate_rules::{Policy, model::Evaluation};
+use tollgate_rules::{
+    Policy,
+    model::{Evaluation, Precedence, Rule},
+};
 use tollgate_schema::value::Value;
 use utoipa::ToSchema;
 
@@ -63,14 +66,17 @@ impl Scores {
         Scores { options: options.clone(), events: BTreeMap::new(), scratch: scratch.clone() }
     }
 
-    /// Adds an event. Without `observed`, its model scores and features are unavailable.
+    /// Adds an event, to which the rules gave `outcome`. Without `observed`, its model scores and features
+    /// are unavailable.
     pub(crate) fn add(
         &mut self,
         sample: &Sample<'_>,
         evaluation: &Evaluation<'_>,
+        outcome: Outcome,
         observed: Option<Observed<'_>>,
     ) {
         let unscored = sample.unscored();
+        let policy = observed.as_ref().map_or(sample.policy, |observed| observed.policy);
         let mut has_model = false;
         let mut push = |name: &str, score: Option<f64>| {
             let event = ScoredEvent { score: score.unwrap_or(UNSCORED), ..unscored };
@@ -95,9 +101,12 @@ impl Scores {
         }
 
         match evaluation.score {
-            Some(score) => push("decision.score", (score >= 0).then_some(score.into())),
+            Some(score) => {
+                let score = (score >= 0).then_some(score.into());
+                push("decision.score", overriding_rank(policy, evaluation).or(score));
+            }
             None if has_model => {}
-            None => push("decision.outcome", Some(severity(evaluation.outcome))),
+            None => push("decision.outcome", Some(severity(outcome))),
         }
     }
 
@@ -106,6 +115,14 @@ impl Scores {
         let k = self.options.top_k.or(capacity).map_or(DEFAULT_TOP_K, usize::from);
         self.events.into_iter().map(|(name, events)| ranking::measure(name, events, k, days)).collect()
     }
+}
+
+/// Returns the rank of an event that a rule with precedence has decided, which no threshold can change.
+fn overriding_rank(policy: &Policy, evaluation: &Evaluation<'_>) -> Option<f64> {
+    let overriding = policy.logic.rules.iter().filter(|rule| rule.precedence != Precedence::Plain);
+    let hits = overriding.filter(|rule| evaluation.rules.iter().any(|hit| *hit == rule.name));
+    let action = hits.fold(None, Rule::deciding)?.action.as_ref()?;
+    Some(if policy.logic.outcome(action) == Outcome::Accept { NEVER_FLAGGED } else { ALWAYS_FLAGGED })
 }
 
 fn severity(outcome: Outcome) -> f64 {

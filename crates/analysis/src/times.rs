@@ -31,6 +31,13 @@ pub fn parse_time(text: &str) -> Option<i64> {
     })
 }
 
+/// Parses a time of day such as `19:30` or `7:30:05 PM`, and returns microseconds since midnight.
+pub fn parse_clock(text: &str) -> Option<i64> {
+    let formats = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+    let time = formats.iter().find_map(|format| strtime::parse(format, text.trim()).ok()?.to_time().ok())?;
+    Some(time.duration_since(jiff::civil::Time::midnight()).as_micros() as i64)
+}
+
 /// Parses a timestamp with a `strptime` format.
 pub fn parse_with(format: &str, text: &str) -> Option<i64> {
     let parsed = strtime::parse(format, text.trim()).ok()?;

@@ -3,6 +3,7 @@
 use crate::{
     HistorySnapshot, Period, Progress,
     backtest::Backtest,
+    evidence::Evidence,
     histories_read,
     replay::Replayed,
     spill::{Sorter, id_key, ordered, signed},
@@ -26,47 +27,60 @@ pub type RowSink<'s> = &'s mut dyn FnMut(&[Value]) -> Result<(), Abort>;
 /// The key of the file metadata that holds a JSON array of warnings.
 pub const WARNINGS_KEY: &str = "tollgate.warnings";
 
-const LABEL_COLUMNS: [(&str, Type); 3] =
-    [("label", VARCHAR_DEFAULT), ("is_fraud", Type::Boolean), ("label_known_at", Type::Timestamp)];
+const LABEL_COLUMNS: [(&str, Type); 5] = [
+    ("action", VARCHAR_DEFAULT),
+    ("label", VARCHAR_DEFAULT),
+    ("is_fraud", Type::Boolean),
+    ("sample_weight", Type::Float),
+    ("label_known_at", Type::Timestamp),
+];
+
+/// What happened to an event after its features were computed.
+pub(crate) struct Aftermath<'a> {
+    /// The action that was taken, or an empty string if it is unknown.
+    pub(crate) action: &'a str,
+    pub(crate) label: Option<&'a str>,
+    /// The time at which the label became known.
+    pub(crate) known_us: Option<i64>,
+    pub(crate) evidence: Evidence,
+}
 
 /// The columns of a policy's training set.
 pub struct TrainingSet<'p> {
     pub(crate) policy: &'p Policy,
     /// The name and type of each column.
-    pub columns: Vec<(&'p str, Type)>,
+    pub columns: Vec<(String, Type)>,
     /// The indexes of the event's values that precede the features.
     values: Vec<usize>,
 }
 
 impl<'p> TrainingSet<'p> {
-    /// Returns the columns for `policy`, or an error if it has no features or uses a reserved name.
+    /// Returns the columns for `policy`, or an error if a feature has a reserved name.
     pub fn new(policy: &'p Policy) -> Result<TrainingSet<'p>, Abort> {
-        let Policy { id, event, logic, sources, .. } = policy;
+        let Policy { event, logic, sources, .. } = policy;
         let features =
             logic.features.iter().map(|feature| (feature.name.as_str(), feature.kind.column_type()));
         let models = logic.program.code().models.iter().map(|model| (&*model.name, Type::Float));
         let computed: Vec<_> = features.chain(models).collect();
-        if computed.is_empty() {
-            return Err(Abort::user(format!("{} has no features; add a [features] section", id.full_name)));
+        let is_reserved = |name: &str| LABEL_COLUMNS.iter().any(|(reserved, _)| *reserved == name);
+        if let Some((name, _)) = computed.iter().find(|(name, _)| is_reserved(name)) {
+            return Err(Abort::user(format!("a training set has its own column {name}; rename yours")));
         }
 
         let mut values = Vec::new();
-        let mut columns = Vec::<(&str, Type)>::new();
+        let mut columns = Vec::<(String, Type)>::new();
         let keys = sources.entities.iter().map(|entity| entity.value);
-        for value in event.id.into_iter().chain([event.time]).chain(keys).chain(event.money) {
-            let name = event.names[value].as_str();
-            if columns.iter().chain(&computed).all(|(known, _)| *known != name) {
+        let first = event.id.into_iter().chain([event.time]).chain(keys).chain(event.money);
+        for value in first.chain(0..event.names.len()) {
+            let name = &event.names[value];
+            if !values.contains(&value) && computed.iter().all(|(known, _)| known != name) {
+                let prefix = if is_reserved(name) { "event." } else { "" };
                 values.push(value);
-                columns.push((name, event.type_of(OutputField::Value(value))));
+                columns.push((format!("{prefix}{name}"), event.type_of(OutputField::Value(value))));
             }
         }
 
-        columns.extend(computed);
-        if let Some((name, _)) =
-            columns.iter().find(|(name, _)| LABEL_COLUMNS.iter().any(|(reserved, _)| reserved == name))
-        {
-            return Err(Abort::user(format!("a training set has its own column {name}; rename yours")));
-        }
+        columns.extend(computed.iter().map(|(name, column_type)| (name.to_string(), *column_type)));
 
         // Training libraries do not accept decimals. An ID must remain exact.
         let ids = usize::from(values.first() == event.id.as_ref());
@@ -76,7 +90,7 @@ impl<'p> TrainingSet<'p> {
             }
         }
 
-        columns.extend(LABEL_COLUMNS);
+        columns.extend(LABEL_COLUMNS.map(|(name, column_type)| (name.to_owned(), column_type)));
         Ok(TrainingSet { policy, columns, values })
     }
 
@@ -92,14 +106,14 @@ impl<'p> TrainingSet<'p> {
         ]
     }
 
-    /// Replaces `row` with that of an event. `label` includes the time at which it became known.
+    /// Replaces `row` with that of an event.
     pub(crate) fn fill(
         &self,
         row: &mut Vec<Value>,
         event: &[Value],
         at_us: i64,
         observations: &Observations,
-        label: Option<(&str, Option<i64>)>,
+        Aftermath { action, label, known_us, evidence }: Aftermath<'_>,
     ) -> Result<(), Abort> {
         let logic = &self.policy.logic;
         row.clear();
@@ -117,10 +131,12 @@ impl<'p> TrainingSet<'p> {
         let scores = logic.program.model_scores(event, at_us, observations);
         row.extend(scores.map(|(_, score)| score.map_or(Value::Null, Value::Float)));
 
-        let (label, known_us) = label.unzip();
+        let is_fraud = evidence.truth.is_fraud();
+        row.push(if action.is_empty() { Value::Null } else { action.into() });
         row.push(label.map_or(Value::Null, Value::from));
-        row.push(Value::from(self.policy.event.is_fraud(label)));
-        row.push(known_us.flatten().map_or(Value::Null, Value::Timestamp));
+        row.push(is_fraud.map_or(Value::Null, Value::from));
+        row.push(Value::Float(is_fraud.map_or(0.0, |_| evidence.weight())));
+        row.push(label.and(known_us).map_or(Value::Null, Value::Timestamp));
         Ok(())
     }
 
@@ -170,7 +186,7 @@ impl HistoryExport<'_> {
         let mut row = Vec::new();
         let mut complete_us = None;
         let mut incomplete = 0_u64;
-        let mut export = |&Replayed { id, decision, label, observations, .. }: &Replayed<'_>| {
+        let mut export = |&Replayed { id, decision, label, evidence, observations, .. }: &Replayed<'_>| {
             let is_complete =
                 decision.at_us >= *complete_us.get_or_insert_with(|| self.complete_us(decision.at_us));
             if !period.contains(&decision.at_us) {
@@ -193,9 +209,9 @@ impl HistoryExport<'_> {
                 None => label.and_then(|_| recorded_us(id)),
             };
             let observations = stored.as_ref().unwrap_or(observations);
-            let label = label.map(|label| (label, known_us));
+            let aftermath = Aftermath { action: &decision.evaluation.action, label, known_us, evidence };
 
-            set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;
+            set.fill(&mut row, &decision.event, decision.at_us, observations, aftermath)?;
             sink(&row)
         };
 

@@ -1,4 +1,4 @@
-//! Endpoints for long-running pack jobs: backtests, reports, scheduled policy runs and erasures.
+//! Endpoints for long-running pack jobs: backtests, reports, suggestions, scheduled policy runs and erasures.
 //!
 //! The response is newline-delimited JSON: `progress` lines, followed by the result or an `error`.
 
@@ -11,7 +11,7 @@ use crate::{
     arguments::{JsonBody, TimestampArg},
     backup::Chunks,
     error::{ApiError, Result},
-    packs::{Files, candidate, deployed_pack},
+    packs::{Files, candidate, deployed_pack, files_of},
 };
 use axum::{
     body::Body,
@@ -35,6 +35,7 @@ use tollgate_api_http::{
     route,
     routing::{Idempotency, Routes},
 };
+use tollgate_authoring::suggest::{SuggestOptions, Suggestions};
 use tollgate_procedures::abort::Abort;
 use tollgate_rules::PolicyName;
 use tollgate_services::rules::jobs::{
@@ -67,6 +68,7 @@ pub(crate) fn routes() -> Routes<JobState> {
     let mut routes = vec![
         route!(backtest_pack, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent),
         route!(report_pack, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent),
+        route!(suggest_rules, Read(Rules), Leader, Retry, idempotency = Idempotency::Inherent),
         route!(erase_entity, Change(Admin), Leader, NoRetry, reads_rows = true),
         route!(run_policy, Change(Rules), Leader, NoRetry),
     ];
@@ -187,6 +189,56 @@ async fn report_pack(
     .await
 }
 
+/// The rules to improve and the events to learn from.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SuggestRequest {
+    /// The policy. It is required if the pack has several that accept events.
+    pub policy: Option<String>,
+    /// The file contents by name. If empty, the deployed pack is used.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub files: Files,
+    /// The earliest event time to include.
+    #[schema(value_type = Option<String>)]
+    pub since: Option<TimestampArg>,
+    /// The event time at which to stop, exclusive.
+    #[schema(value_type = Option<String>)]
+    pub until: Option<TimestampArg>,
+    #[serde(default)]
+    pub options: SuggestOptions,
+}
+
+/// Suggest rules for the fraud that a policy misses
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/suggest",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name."), JobFormat),
+    request_body = SuggestRequest,
+    responses((
+        status = 200,
+        description = "The result or an error. In NDJSON, progress lines precede it.",
+        content((SuggestionLine = "application/json"), (SuggestionLine = "application/x-ndjson")),
+    )),
+)]
+async fn suggest_rules(
+    State(JobState { context, lock, .. }): State<JobState>,
+    format: JobFormat,
+    Path(pack): Path<String>,
+    JsonBody(request): JsonBody<SuggestRequest>,
+) -> Result<JobStream<Suggestions>> {
+    let SuggestRequest { policy, files, since, until, options } = request;
+    let deployed = deployed_pack(&context, &pack)?;
+    let files = if files.is_empty() { files_of(&deployed) } else { files };
+    let pack = candidate(deployed.name, files)?;
+
+    stream_job(&context, &lock, format, move |job| {
+        job.suggest(&pack, policy.as_deref(), period(since, until), &options)
+    })
+    .await
+}
+
 /// Erase an entity's data
 #[utoipa::path(
     post,
@@ -267,6 +319,7 @@ enum JobLine<T> {
 // and implementations refer to them instead.
 type BacktestLine = JobLine<BacktestResult>;
 type ReportLine = JobLine<PackReport>;
+type SuggestionLine = JobLine<Suggestions>;
 type ErasureLine = JobLine<ErasureResult>;
 type RunLine = JobLine<ScheduledRunResult>;
 

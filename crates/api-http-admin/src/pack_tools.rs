@@ -9,6 +9,7 @@ use crate::{
 };
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
+use tollgate_analysis::Unobserved;
 use tollgate_api_http::{
     route,
     routing::{Idempotency, Routes},
@@ -76,7 +77,9 @@ impl Source for EventSample {
         for row in &self.rows {
             if row.len() != self.columns.len() {
                 malformed += 1;
-            } else if !visit(&|index| Some(row[index].as_str())) {
+            } else if !visit(&|index| {
+                Some(row[index].as_str()).filter(|text| !text.is_empty() && *text != "\\N")
+            }) {
                 break;
             }
         }
@@ -147,9 +150,16 @@ async fn generate_pack(
         context.router.registry().catalog().find(&table).is_some() && deployed_pack(&context, &name).is_err();
 
     let generated = analyze(move || {
-        let profile = FileProfile::read(&sample, sample.options.time_format.as_deref())?;
+        let profile = FileProfile::read(&sample, &sample.options)?;
         let mut response = GeneratedPack { columns: profile.describe(), ..GeneratedPack::default() };
-        match scaffold::generate(&name, &sample, profile, &sample.options) {
+        match scaffold::generate(
+            &name,
+            &sample,
+            profile,
+            &sample.options,
+            &(i64::MIN..i64::MAX),
+            &mut Unobserved,
+        ) {
             Ok(_) if is_taken => {
                 response.problem = Some(format!("table {table} already exists; choose another pack name"));
             }

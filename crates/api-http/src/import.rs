@@ -17,7 +17,11 @@ use tollgate_analysis::{
     mapping::{ColumnMapping, RowError},
 };
 use tollgate_node::{calls::system, security::Caller};
-use tollgate_rules::{Policy, PolicyName, formats::tokens::TokenKey, model::ImportDefaults};
+use tollgate_rules::{
+    Policy, PolicyName,
+    formats::tokens::TokenKey,
+    model::{ImportDefaults, NumberFormat},
+};
 use utoipa::ToSchema;
 
 /// Maximum number of events per transaction. The transaction can block all partitions, so it must be short.
@@ -32,18 +36,35 @@ const REQUEST_ROWS_MAX: usize = 10_000;
 const WARNINGS_MAX: usize = 20;
 
 /// The text of a JSON string, number or Boolean. Numbers keep all their digits.
-#[derive(Serialize, Deserialize)]
-#[serde(try_from = "Box<RawValue>")]
-pub struct Cell(pub String);
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "Box<RawValue>", into = "String")]
+pub struct Cell {
+    text: String,
+    is_number: bool,
+}
+
+impl From<String> for Cell {
+    fn from(text: String) -> Cell {
+        Cell { text, is_number: false }
+    }
+}
+
+impl From<Cell> for String {
+    fn from(cell: Cell) -> String {
+        cell.text
+    }
+}
 
 impl TryFrom<Box<RawValue>> for Cell {
     type Error = String;
 
     fn try_from(raw: Box<RawValue>) -> Result<Cell, String> {
         match raw.get().as_bytes() {
-            [b'"', ..] => serde_json::from_str(raw.get()).map(Cell).map_err(|error| error.to_string()),
+            [b'"', ..] => {
+                serde_json::from_str::<String>(raw.get()).map(Cell::from).map_err(|error| error.to_string())
+            }
             [b'[' | b'{', ..] => Err("expected a string, number, Boolean or null".to_string()),
-            _ => Ok(Cell(raw.get().to_string())),
+            text => Ok(Cell { text: raw.get().to_string(), is_number: !matches!(text, b"true" | b"false") }),
         }
     }
 }
@@ -72,6 +93,13 @@ pub struct ImportRequest {
     pub label_delay: Option<DurationArg>,
     /// The format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`.
     pub time_format: Option<String>,
+    /// The unit of times that count from an arbitrary start, such as `1h`.
+    #[schema(value_type = Option<String>)]
+    pub time_unit: Option<DurationArg>,
+    /// The notation of numbers in strings.
+    pub number_format: Option<NumberFormat>,
+    /// The texts that mean NULL in every column.
+    pub nulls: Option<Vec<String>>,
     /// The header of each event field that has another name in the file.
     #[serde(default)]
     pub map: BTreeMap<String, String>,
@@ -132,8 +160,29 @@ impl ImportRequest {
             label_time: self.label_time.clone(),
             label_delay_us: self.label_delay.as_ref().map(|delay| delay.0),
             time_format: self.time_format.clone(),
+            time_unit_us: self.time_unit.as_ref().map(|unit| unit.0),
+            number_format: self.number_format,
+            nulls: self.nulls.clone(),
             columns: self.map.clone(),
         }
+    }
+
+    /// Returns the columns that have JSON numbers. Fails if one also has a string that could be misread.
+    fn numeric_columns(&self, format: Option<NumberFormat>) -> Result<Vec<usize>> {
+        let cells = self.rows.iter().flat_map(|row| row.iter().enumerate());
+        let mut cells = cells.filter_map(|(column, cell)| Some((column, cell.as_ref()?)));
+        let numeric = cells.clone().filter(|(_, cell)| cell.is_number).map(|(column, _)| column);
+        let numeric = BTreeSet::from_iter(numeric);
+
+        if format == Some(NumberFormat::Comma)
+            && let Some((column, _)) = cells
+                .find(|(column, cell)| !cell.is_number && cell.text.contains('.') && numeric.contains(column))
+        {
+            let reason =
+                format!("column {column} has both numbers and formatted strings; send only one kind");
+            return Err(ApiError::parameter("rows", reason));
+        }
+        Ok(numeric.into_iter().collect())
     }
 
     /// Converts the row at index `row`.
@@ -152,7 +201,7 @@ impl ImportRequest {
         }
 
         let event =
-            mapping.read(policy, key, number, |column| Some(&*cells[column].as_ref()?.0), Vec::new())?;
+            mapping.read(policy, key, number, |column| Some(&*cells[column].as_ref()?.text), Vec::new())?;
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
         }
@@ -197,6 +246,8 @@ async fn import_events(
     let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
     // In a file without a header, the column names are the values of the first event.
     let mapping = mapping.map_err(|error| ApiError::parameter("columns", error.to_string()))?;
+    let format = request.number_format.or(policy.import.number_format);
+    let mapping = mapping.with_numeric_columns(request.numeric_columns(format)?);
 
     let warnings =
         mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));

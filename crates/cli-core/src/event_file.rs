@@ -2,6 +2,7 @@
 //! `export` have in common.
 
 use crate::{
+    encoding::{self, TextEncoding},
     load::{
         DataFile,
         progress::Progress,
@@ -13,7 +14,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tollgate_rules::model::ImportDefaults;
+use tollgate_rules::model::{ImportDefaults, NumberFormat};
 use tollgate_schema::duration;
 
 /// The number of rows between progress updates.
@@ -30,10 +31,22 @@ pub struct FileOptions {
     label_time: Option<String>,
     /// Time from an event until its label became known, such as 7d, for rows without a label time
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
-    label_delay: Option<i64>,
+    pub(crate) label_delay: Option<i64>,
     /// Format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`
     #[arg(long, value_name = "FORMAT")]
     time_format: Option<String>,
+    /// Unit of a time column that counts from an arbitrary start, such as 1h
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
+    time_unit: Option<i64>,
+    /// Notation of numbers: `1234.5`, `1,234.5` or `1.234,5`
+    #[arg(long, value_name = "FORMAT")]
+    number_format: Option<NumberFormat>,
+    /// Text that means NULL in every column; can be repeated
+    #[arg(long, value_name = "TEXT")]
+    null: Vec<String>,
+    /// Encoding of a CSV file, such as shift_jis [default: UTF-8, UTF-16 or Windows-1252, as detected]
+    #[arg(long, value_name = "NAME", value_parser = encoding::parse)]
+    encoding: Option<TextEncoding>,
     /// Read an event column from the file column with this header; can be repeated
     #[arg(long, value_name = "COLUMN=HEADER", value_parser = assignment)]
     map: Vec<(String, String)>,
@@ -48,12 +61,16 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl FileOptions {
-    pub fn overrides(&self) -> ImportDefaults {
+    /// Returns the options for a file. The numbers in a Parquet file never have the policy's notation.
+    pub fn overrides(&self, file: &DataFile) -> ImportDefaults {
         ImportDefaults {
             label_column: self.label_column.clone(),
             label_time: self.label_time.clone(),
             label_delay_us: self.label_delay,
             time_format: self.time_format.clone(),
+            time_unit_us: self.time_unit,
+            number_format: self.number_format.or(file.types.as_ref().map(|_| NumberFormat::Plain)),
+            nulls: Some(self.null.clone()).filter(|nulls| !nulls.is_empty()),
             columns: self.map.iter().cloned().collect(),
         }
     }
@@ -76,7 +93,7 @@ pub struct EventFile {
 
 impl EventFile {
     pub fn open(path: &Path, options: &FileOptions) -> Result<EventFile> {
-        let data = DataFile::open(path)?;
+        let data = DataFile::open(path, options.encoding)?;
         let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
         ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
 

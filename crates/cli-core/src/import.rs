@@ -83,6 +83,9 @@ impl<'a> Upload<'a> {
             label_time: options.label_time,
             label_delay: options.label_delay_us.map(DurationArg),
             time_format: options.time_format,
+            time_unit: options.time_unit_us.map(DurationArg),
+            number_format: options.number_format,
+            nulls: options.nulls,
             map: options.columns,
             ..Default::default()
         };
@@ -114,7 +117,7 @@ impl<'a> Upload<'a> {
             }
 
             let data = &self.file.data;
-            let cell = |column| data.cell(column).map(|text| Cell(text.to_string()));
+            let cell = |column| data.cell(column).map(|text| Cell::from(text.to_string()));
             let row: Vec<_> = (0..data.headers.len()).map(cell).collect();
             let encoded_bytes = serde_json::to_vec(&row)?.len();
             if encoded_bytes > ROW_BYTES_MAX {

@@ -6,6 +6,7 @@
 
 pub mod csv_file;
 pub mod csv_reader;
+pub mod encoding;
 pub mod event_file;
 pub mod import;
 pub mod load;

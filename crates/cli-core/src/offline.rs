@@ -1,4 +1,4 @@
-//! Runs backtests and exports training sets from event files, without a server.
+//! Runs backtests, exports training sets and suggests rules from event files, without a server.
 
 use crate::{
     event_file::{EventFile, FileOptions},
@@ -22,11 +22,13 @@ use tollgate_analysis::{
     select_policy,
     training::TrainingSet,
 };
+use tollgate_authoring::suggest::{Search, SuggestOptions, Suggestions};
 use tollgate_formats::columnar::{ColumnarError, DatasetWriter, Field, RowGroup};
 use tollgate_node::{security::random_secret, settings::packs};
 use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack};
 use tollgate_rules::{Policy, formats::tokens::TokenKey};
+use tollgate_schema::catalog::PackDef;
 use tollgate_sys::clock;
 
 /// The number of threads that the single Parquet writer can keep up with.
@@ -40,12 +42,15 @@ struct OfflinePack {
 
 impl OfflinePack {
     fn read(directory: &Path) -> Result<OfflinePack> {
-        let pack = packs::read(directory)?;
-        let (registry, _) = check_pack(&Registry::new(), &pack).map_err(|diagnostics| {
+        OfflinePack::compile(&packs::read(directory)?, directory)
+    }
+
+    fn compile(pack: &PackDef, directory: &Path) -> Result<OfflinePack> {
+        let (registry, _) = check_pack(&Registry::new(), pack).map_err(|diagnostics| {
             let errors = diagnostics.iter().filter(|diagnostic| diagnostic.is_error).map(ToString::to_string);
             anyhow!("{} has errors:\n{}", directory.display(), Vec::from_iter(errors).join("\n"))
         })?;
-        Ok(OfflinePack { name: pack.name, registry })
+        Ok(OfflinePack { name: pack.name.clone(), registry })
     }
 
     fn policy(&self, name: Option<&str>) -> Result<&Policy> {
@@ -67,7 +72,7 @@ impl FileReplay<'_> {
     pub fn backtest(&self, ranking: RankingOptions) -> Result<(BacktestResult, u64)> {
         let pack = OfflinePack::read(self.directory)?;
         let (mut result, rejected) = self.with_events(&pack, |run, rejected| {
-            Ok(run.backtest(ranking, &mut ProgressDisplay::new(), rejected)?)
+            Ok(run.backtest(ranking, &mut ProgressDisplay::default(), rejected)?)
         })?;
         if rejected > 0 {
             result.warnings.push(format!("rejected rows, which are omitted: {rejected}"));
@@ -82,7 +87,7 @@ impl FileReplay<'_> {
         let policy = policy.or_else(|| self.files.first()?.0);
         let set = TrainingSet::new(pack.policy(policy)?)?;
         let fields: Vec<_> =
-            set.columns.iter().map(|&(name, column_type)| Field::new(name, column_type)).collect();
+            set.columns.iter().map(|(name, column_type)| Field::new(name, *column_type)).collect();
         let mut writer = DatasetWriter::new(&fields, file)?;
 
         let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
@@ -90,7 +95,7 @@ impl FileReplay<'_> {
                 export_parts(run, &set, &parts, &fields, &mut writer)?;
             } else {
                 let mut group = RowGroup::new(&fields);
-                let mut progress = ProgressDisplay::new();
+                let mut progress = ProgressDisplay::default();
                 run.export(&set, &mut progress, rejected, &mut |row| {
                     writer.push(&mut group, row).map_err(abort)
                 })?;
@@ -104,6 +109,26 @@ impl FileReplay<'_> {
         Ok(rejected)
     }
 
+    /// Suggests rules for a policy. Also returns the number of rejected rows.
+    pub fn suggest(&self, policy: Option<&str>, options: &SuggestOptions) -> Result<(Suggestions, u64)> {
+        let policy = policy.or_else(|| self.files.first()?.0);
+        let files = packs::read(self.directory)?;
+        let current = OfflinePack::compile(&files, self.directory)?;
+        let search = Search::new(&files, current.policy(policy)?, current.registry.catalog(), options)?;
+
+        let pack = OfflinePack::compile(&search.pack, self.directory)?;
+        let mut examples = search.examples(pack.policy(policy)?)?;
+        let mut progress = ProgressDisplay::default();
+        let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
+            run.sample(&mut examples, &mut progress, rejected)?;
+            Ok(run.warnings())
+        })?;
+
+        let mut suggestions = search.finish(&examples.finish(), &mut progress)?;
+        suggestions.warnings.extend(warnings);
+        Ok((suggestions, rejected))
+    }
+
     /// Reads all event files and adds them to `files`.
     fn read<'p>(&self, pack: &'p OfflinePack, files: &mut Vec<EventFile>) -> Result<EventLog<'p>> {
         let policies = pack.registry.policies();
@@ -111,6 +136,7 @@ impl FileReplay<'_> {
         let key = TokenKey::for_files(random_secret().as_bytes())?;
         let mut log = EventLog::new();
         let mut buffer = Vec::new();
+        log.label_delay_us = self.options.label_delay;
 
         for (number, &(policy, path)) in (0..).zip(&self.files) {
             let policy = pack.policy(policy)?;
@@ -120,9 +146,14 @@ impl FileReplay<'_> {
             }
 
             let file = files.push_mut(file);
-            let mapping =
-                ColumnMapping::new(policy, policies, catalog, &file.data.headers, &self.options.overrides())
-                    .map_err(|error| anyhow!("{}: {error}", path.display()))?;
+            let mapping = ColumnMapping::new(
+                policy,
+                policies,
+                catalog,
+                &file.data.headers,
+                &self.options.overrides(&file.data),
+            )
+            .map_err(|error| anyhow!("{}: {error}", path.display()))?;
             for warning in &mapping.warnings {
                 eprintln!("warning: {}: {}", path.display(), sanitized(warning));
             }
@@ -211,7 +242,7 @@ fn export_parts(
             results.push(receiver);
         }
 
-        let mut progress = ProgressDisplay::new();
+        let mut progress = ProgressDisplay::default();
         progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
         for (part, result) in parts.iter().zip(results.iter().cycle()) {
             writer.write(&mut result.recv()??)?;
@@ -223,15 +254,15 @@ fn export_parts(
 }
 
 /// A progress bar on a terminal, and otherwise a periodic line on standard error.
-struct ProgressDisplay {
+pub struct ProgressDisplay {
     bar: ProgressBar,
     /// The steps that the bar does not show yet.
     pending: u64,
     last_line: Instant,
 }
 
-impl ProgressDisplay {
-    fn new() -> ProgressDisplay {
+impl Default for ProgressDisplay {
+    fn default() -> ProgressDisplay {
         ProgressDisplay { bar: progress_bar(), pending: 0, last_line: clock::now() }
     }
 }
@@ -240,6 +271,8 @@ impl Progress for ProgressDisplay {
     fn begin(&mut self, phase: &'static str, steps: Option<u64>) {
         self.bar.set_message(phase);
         self.bar.set_length(steps.unwrap_or(0));
+        self.bar.set_position(0);
+        self.pending = 0;
     }
 
     fn advance(&mut self, steps: u64) -> Result<(), Abort> {

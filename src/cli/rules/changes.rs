@@ -2,7 +2,7 @@
 
 use super::{
     api::{Api, Attribution, Column, cell, path, table},
-    html_report, models, pending, pull, replay, reports,
+    html_report, models, pending, pull, replay, reports, suggest,
 };
 use crate::cli::{explain::version_suffix, options, output::sanitized, time};
 use anyhow::{Context, Result, ensure};
@@ -45,6 +45,10 @@ pub(super) enum Change {
     ///
     /// Takes its events like `backtest`. Without `--events`, DIR can be just the name of a deployed pack.
     Export(replay::Export),
+    /// Learn rules for the fraud that a pack misses, and validate them on later events
+    ///
+    /// Takes its events like `backtest`. Without `--events`, DIR can be just the name of a deployed pack.
+    Suggest(suggest::Suggest),
     /// Check that past decisions are reproducible
     ///
     /// Re-evaluates each event with the rules that were active at the time. Exits with code 1 if a decision
@@ -216,6 +220,7 @@ impl Change {
             }
             Change::Backtest(backtest) => backtest.run(),
             Change::Export(export) => export.run(),
+            Change::Suggest(suggest) => suggest.run(),
             Change::Verify { pack, period: Period { since, until } } => {
                 let request = BacktestRequest { since, until, ..Default::default() };
                 let result: BacktestResult = pack.api.post(&pack.path("backtest"), &request)?;

@@ -135,6 +135,9 @@ fn plot(
 }
 
 fn table<T>(caption: &str, rows: &[T], columns: &[Column<T>]) -> String {
+    let has_values = |(_, format): &&Column<T>| rows.iter().any(|row| !format(row).is_empty());
+    let columns = Vec::from_iter(columns.iter().filter(has_values));
+
     let mut html = element("caption", caption) + "<tr>";
     html.extend(columns.iter().map(|(heading, _)| element("th", heading.trim_start_matches('>'))));
     for row in rows {

@@ -30,8 +30,8 @@ pub(super) struct Import {
 impl Import {
     pub(super) fn run(self) -> Result<ExitCode> {
         let mut file = EventFile::open(&self.file, &self.options)?;
-        let upload =
-            Upload::begin(self.api.client()?, self.endpoint()?, &mut file, self.options.overrides())?;
+        let overrides = self.options.overrides(&file.data);
+        let upload = Upload::begin(self.api.client()?, self.endpoint()?, &mut file, overrides)?;
 
         let sent = upload.send_rows();
         file.finish()?;

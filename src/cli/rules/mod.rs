@@ -12,6 +12,7 @@ mod pull;
 mod replay;
 mod reports;
 mod scaffold;
+mod suggest;
 mod uploads;
 
 use super::{
@@ -39,7 +40,7 @@ pub(super) struct Rules {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Create a pack with a schema, starter rules and tests from a file of past events
+    /// Create a pack with a schema, learned rules and tests from a file of past events
     ///
     /// Infers the column types from the whole file. Options that you omit are guessed, and the guesses are
     /// printed.

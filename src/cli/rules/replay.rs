@@ -33,18 +33,18 @@ use tollgate_rules::is_name;
 /// The pack and the events to replay.
 #[derive(Args)]
 #[command(mut_group("FileOptions", |group| group.requires("events")))]
-struct Replay {
+pub(super) struct Replay {
     #[command(flatten)]
-    local: LocalPack,
+    pub(super) local: LocalPack,
     /// Read events from a CSV, `.gz` or Parquet file instead of a server; can be repeated, and a prefix
     /// `POLICY=` selects the file's policy
     #[arg(long, value_name = "FILE")]
-    events: Vec<String>,
+    pub(super) events: Vec<String>,
     /// Policy to use if the pack has several
     #[arg(long)]
-    policy: Option<String>,
+    pub(super) policy: Option<String>,
     #[command(flatten)]
-    period: Period,
+    pub(super) period: Period,
     #[command(flatten)]
     options: FileOptions,
 }
@@ -78,13 +78,20 @@ impl Replay {
         })
     }
 
-    fn offline(&self) -> FileReplay<'_> {
+    pub(super) fn offline(&self) -> FileReplay<'_> {
         FileReplay {
             directory: &self.local.directory,
             files: self.files().collect(),
             options: &self.options,
             period: self.period.range(),
         }
+    }
+
+    /// Uploads the pack's models and returns its files, or returns none if DIR names a deployed pack.
+    pub(super) fn files_for_server(&self) -> Result<Files> {
+        let directory = &self.local.directory;
+        let is_deployed_pack = !directory.exists() && directory.to_str().is_some_and(is_name);
+        if is_deployed_pack { Ok(Files::new()) } else { self.local.upload() }
     }
 }
 
@@ -185,8 +192,7 @@ impl Export {
 
     fn download(&self, mut file: File) -> Result<()> {
         let Replay { local, period, policy, .. } = &self.replay;
-        let is_deployed_pack = !local.directory.exists() && local.directory.to_str().is_some_and(is_name);
-        let files = if is_deployed_pack { Files::new() } else { local.upload()? };
+        let files = self.replay.files_for_server()?;
         let request =
             TrainingSetRequest { policy: policy.clone(), files, since: period.since, until: period.until };
 

@@ -9,8 +9,8 @@ use tollgate_analysis::{
     RankingOptions,
     ranking::{ScorePerformance, ThresholdMetrics},
     results::{
-        ActionChange, BacktestResult, DetectionMetrics, ExampleEvent, PackReport, PolicyPerformance,
-        PolicyReport, ReviewQueueStats, RulesetComparison,
+        ActionChange, BacktestResult, ControlGroupTotals, DetectionMetrics, ExampleEvent, PackReport,
+        PolicyPerformance, PolicyReport, ReviewQueueStats, RulesetComparison, UnknownEvents,
     },
 };
 
@@ -39,13 +39,15 @@ impl ReportOptions {
     }
 }
 
-pub(super) const THRESHOLD_COLUMNS: [Column<ThresholdMetrics>; 9] = [
+pub(super) const THRESHOLD_COLUMNS: [Column<ThresholdMetrics>; 11] = [
     (">threshold", |row| cell(&row.threshold)),
     (">flagged", |row| cell(&row.flagged)),
     (">reviews/day", |row| cell(&row.flagged_per_day)),
-    (">frauds", |row| cell(&row.frauds)),
-    (">precision", |row| cell(&row.precision)),
-    (">recall", |row| cell(&row.recall)),
+    (">frauds", |row| cell(&row.accuracy.frauds)),
+    (">unknown", |row| nonzero(row.accuracy.unknown)),
+    (">precision", |row| cell(&row.accuracy.precision)),
+    (">95% CI", |row| interval(row.accuracy.precision_interval)),
+    (">recall", |row| cell(&row.accuracy.recall)),
     (">fraud amount", |row| cell(&row.fraud_money)),
     (">missed amount", |row| cell(&row.missed_money)),
     (">genuine amount", |row| cell(&row.genuine_money)),
@@ -58,18 +60,43 @@ pub(super) struct RuleRow<'a> {
     unique_catches: Option<u64>,
 }
 
-pub(super) fn rule_columns<'a>() -> [Column<RuleRow<'a>>; 9] {
+pub(super) fn rule_columns<'a>() -> [Column<RuleRow<'a>>; 12] {
     [
         ("rule", |row| cell(&row.name)),
         (">hits", |row| cell(&row.metrics.hits)),
         (">amount", |row| cell(&row.metrics.money)),
-        (">frauds", |row| cell(&row.metrics.frauds)),
+        (">frauds", |row| cell(&row.metrics.accuracy.frauds)),
+        (">unknown", |row| nonzero(row.metrics.accuracy.unknown)),
         (">fraud amount", |row| cell(&row.metrics.fraud_money)),
         (">unique catches", |row| cell(&row.unique_catches)),
         (">frauds missed", |row| cell(&row.metrics.frauds_missed)),
-        (">precision", |row| cell(&row.metrics.precision)),
-        (">recall", |row| cell(&row.metrics.recall)),
+        (">precision", |row| cell(&row.metrics.accuracy.precision)),
+        (">95% CI", |row| interval(row.metrics.accuracy.precision_interval)),
+        (">recall", |row| cell(&row.metrics.accuracy.recall)),
+        (">95% CI", |row| interval(row.metrics.accuracy.recall_interval)),
     ]
+}
+
+/// Formats a count so that a column of zeros is left out.
+fn nonzero(count: u64) -> String {
+    if count == 0 { String::new() } else { count.to_string() }
+}
+
+fn interval(interval: Option<[f64; 2]>) -> String {
+    interval.map(|[low, high]| format!("{low:.2}-{high:.2}")).unwrap_or_default()
+}
+
+/// Formats a proportion with its confidence interval.
+pub(super) fn estimate(value: Option<f64>, bounds: Option<[f64; 2]>) -> String {
+    match (value, bounds) {
+        (None, _) => "n/a".to_string(),
+        (Some(value), None) => format!("{value:.3}"),
+        (Some(value), bounds) => format!("{value:.3} ({})", interval(bounds)),
+    }
+}
+
+pub(super) fn indented(text: &str) -> String {
+    text.lines().map(|line| format!("  {line}\n")).collect()
 }
 
 pub(super) fn backtest(result: &BacktestResult) -> String {
@@ -189,9 +216,12 @@ pub(super) fn score_title(score: &ScorePerformance) -> String {
 
 /// Returns the name and value of each headline metric.
 pub(super) fn score_metrics(score: &ScorePerformance) -> [(String, String); 4] {
-    let text = |value: Option<f64>| value.map_or("n/a".to_string(), |value| format!("{value:.3}"));
+    let text = |value| estimate(value, None);
     [
-        ("average precision".to_string(), text(score.average_precision)),
+        (
+            "average precision".to_string(),
+            estimate(score.average_precision, score.average_precision_interval),
+        ),
         ("ROC AUC".to_string(), text(score.roc_auc)),
         (format!("daily precision@{}", score.k), text(Some(score.precision_at_k))),
         (format!("daily entity precision@{}", score.k), text(Some(score.entity_precision_at_k))),
@@ -202,7 +232,36 @@ pub(super) fn period_summary(performance: &PolicyPerformance) -> String {
     let PolicyPerformance { from: Some(from), to: Some(to), decisions, frauds, .. } = performance else {
         return "no decisions\n".to_string();
     };
-    format!("{} from {from:.19} to {to:.19}, {frauds} known to be fraud\n", counted(decisions, "decision"))
+
+    let decisions = counted(decisions, "decision");
+    format!(
+        "{decisions} from {from:.19} to {to:.19}, {frauds} known to be fraud\n{}",
+        uncertainty(performance)
+    )
+}
+
+/// Describes the events whose outcome is unknown, and the control group that stands in for some of them.
+fn uncertainty(performance: &PolicyPerformance) -> String {
+    let UnknownEvents { stopped, in_review, recent } = performance.unknown;
+    let reasons = [(stopped, "declined"), (in_review, "awaiting review"), (recent, "too recent for a label")];
+    let reasons = reasons.iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}"));
+
+    let mut text = match stopped + in_review + recent {
+        0 => String::new(),
+        count => format!(
+            "{count} with an unknown outcome, which precision and recall ignore: {}\n",
+            Vec::from_iter(reasons).join(", ")
+        ),
+    };
+    if let Some(ControlGroupTotals { decisions, frauds, fraud_money, .. }) = &performance.control_group {
+        text += &format!(
+            "control group: {} let through and weighted, {frauds} known to be fraud, amount {}\n",
+            counted(decisions, "decline"),
+            cell(fraud_money)
+        );
+    }
+
+    text
 }
 
 /// Returns a row for each rule, the totals, and the totals of `baseline` if it has decisions.

@@ -69,6 +69,8 @@ impl Dictionary {
 /// The events of one or more policies of a pack.
 #[derive(Default)]
 pub struct EventLog<'p> {
+    /// Overrides the label delay of the policies.
+    pub label_delay_us: Option<i64>,
     pub(super) policies: Vec<&'p Policy>,
     /// The encoding of each policy's events.
     layouts: Vec<(Layout, Vec<Type>)>,

@@ -14,10 +14,12 @@ pub use log::{EventLog, Location, Rejection};
 use crate::{
     MemoryScratch, Period, Progress, RankingOptions,
     backtest::{Backtest, Measurements},
+    evidence::{Evidence, LabelClock},
+    examples::Examples,
     import::evaluation_of,
     replay::{Origin, ReplayOutcome, Replayed},
     results::BacktestResult,
-    training::{RowSink, TrainingSet},
+    training::{Aftermath, RowSink, TrainingSet},
 };
 use histories::{History, PrebuiltInputs};
 use log::{Entry, NEVER_US};
@@ -45,7 +47,8 @@ pub struct OfflineRun<'p> {
     /// The indexes of the events in the period. Earlier events serve as history.
     selected: Range<usize>,
     /// The number of duplicate events that were removed.
-    retries: usize,
+    pub retries: usize,
+    clock: LabelClock,
     /// The prebuilt histories, or `None` if the run needs a store.
     histories: Option<Vec<History>>,
 }
@@ -82,8 +85,13 @@ impl<'p> OfflineRun<'p> {
             )));
         }
 
+        // The file was written after its last event and its last label.
+        let known_us =
+            log.entries.iter().map(|entry| entry.known_us).filter(|known_us| *known_us != NEVER_US);
+        let clock = LabelClock { now_us: known_us.fold(last.at_us, i64::max), delay_us: log.label_delay_us };
+
         log.entries.truncate(selected.end);
-        let mut run = OfflineRun { log, policies, catalog, selected, retries, histories: None };
+        let mut run = OfflineRun { log, policies, catalog, selected, retries, clock, histories: None };
         run.histories = run.prebuild(for_each);
         Ok(run)
     }
@@ -134,16 +142,23 @@ impl<'p> OfflineRun<'p> {
         built.into_iter().map(|(_, history)| history.into_inner().flatten()).collect()
     }
 
-    /// Returns the event at `index` as a decision with its original action, if any.
-    fn decision(&self, index: usize, mut values: Vec<Value>) -> IdentifiedDecision<'_> {
+    /// Returns the event at `index` as a decision with an ID.
+    fn identified(&self, index: usize, values: Vec<Value>) -> IdentifiedDecision<'_> {
         let entry = &self.log.entries[index];
+        let event = &self.log.policy(entry).event;
+        let decision = self.decision(entry, values);
+        let own_id = event.id.and_then(|id| Some(event.decision_id(&text_of(&decision.event[id])?)));
+        IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
+    }
+
+    /// Returns an event as a decision with its original action, if any.
+    fn decision(&self, entry: &Entry, mut values: Vec<Value>) -> StoredDecision<'_> {
         let policy @ Policy { id, event, .. } = self.log.policy(entry);
         self.log.read(entry, &mut values);
 
         let original = self.log.actions.get(entry.action);
         let evaluation = evaluation_of(policy, original.unwrap_or_default().into());
-        let own_id = event.id.and_then(|id| Some(event.decision_id(&text_of(&values[id])?)));
-        let decision = StoredDecision {
+        StoredDecision {
             policy: Cow::from(&id.name),
             pack: Cow::from(&id.pack),
             ruleset: id.ruleset,
@@ -154,17 +169,17 @@ impl<'p> OfflineRun<'p> {
             observations: Cow::default(),
             evaluation,
             extras: DecisionExtras::default(),
-        };
-
-        IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
+        }
     }
 
-    /// Evaluates the rules, and calls `visit` for each event in the period.
+    /// Evaluates the rules, and calls `visit` for each event in the period. The events that are not
+    /// `is_wanted` may be skipped.
     fn replay(
         &self,
+        is_wanted: &dyn Fn(usize) -> bool,
         progress: &mut dyn Progress,
         rejected: &mut Vec<Rejection>,
-        visit: &mut dyn FnMut(&Entry, &Replayed<'_>) -> Result<(), Abort>,
+        visit: &mut dyn FnMut(usize, &Replayed<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         let mut state = State::new(self)?;
         let mut values = Vec::new();
@@ -174,10 +189,14 @@ impl<'p> OfflineRun<'p> {
 
         for (index, entry) in self.log.entries.iter().enumerate().skip(first) {
             progress.step()?;
+            if self.histories.is_some() && !is_wanted(index) {
+                continue;
+            }
+
             state.advance(entry.at_us)?;
 
             let policy = self.log.policy(entry);
-            let mut decided = self.decision(index, take(&mut values));
+            let mut decided = self.identified(index, take(&mut values));
             let origin = match &self.histories {
                 Some(histories) => Origin::Prebuilt { histories, index },
                 None => Origin::File,
@@ -189,7 +208,7 @@ impl<'p> OfflineRun<'p> {
                     }
                     if index >= self.selected.start {
                         let label = self.log.labels.get(entry.label);
-                        visit(entry, &state.sandbox.replayed(policy, &decided, label, &evaluation))?;
+                        visit(index, &state.sandbox.replayed(policy, &decided, label, &evaluation))?;
                         visited += 1;
                     }
 
@@ -231,8 +250,8 @@ impl<'p> OfflineRun<'p> {
             .iter()
             .map(|policy| Measurements::new(policy, &backtest.ranking, scratch))
             .collect();
-        self.replay(progress, rejected, &mut |entry, event| {
-            tallies[entry.policy as usize].record(event);
+        self.replay(&|_| true, progress, rejected, &mut |index, event| {
+            tallies[self.log.entries[index].policy as usize].record(event);
             Ok(())
         })?;
 
@@ -261,21 +280,23 @@ impl<'p> OfflineRun<'p> {
     ) -> Result<(), Abort> {
         let state = State::new(self)?;
         let program = &set.policy.logic.program;
-        let mut event = Vec::new();
+        let mut values = Vec::new();
         let mut row = Vec::new();
         let mut observations = Observations::default();
         let histories = self.histories.as_deref().unwrap_or_default();
 
         for index in part {
             let entry = &self.log.entries[index];
-            self.log.read(entry, &mut event);
+            let decision = self.decision(entry, take(&mut values));
+            let event = &decision.event;
             let inputs =
-                PrebuiltInputs::new(set.policy, &state.sandbox.store, histories, index, &event, entry.at_us);
-            let observe = || program.observe_into(&mut observations, &event, entry.at_us, &inputs);
+                PrebuiltInputs::new(set.policy, &state.sandbox.store, histories, index, event, entry.at_us);
+            let observe = || program.observe_into(&mut observations, event, entry.at_us, &inputs);
 
             budget::limit(budget::EVENT_STEPS, observe).map_err(|error| failure(entry, error))?;
-            set.fill(&mut row, &event, entry.at_us, &observations, self.label(entry))?;
+            set.fill(&mut row, event, entry.at_us, &observations, self.aftermath(entry, &decision))?;
             sink(&row)?;
+            values = decision.event;
         }
 
         Ok(())
@@ -290,20 +311,50 @@ impl<'p> OfflineRun<'p> {
         sink: RowSink<'_>,
     ) -> Result<(), Abort> {
         let mut row = Vec::new();
-        self.replay(progress, rejected, &mut |entry, event| {
+        self.replay(&|_| true, progress, rejected, &mut |index, event| {
             if !std::ptr::eq(event.policy, set.policy) {
                 return Ok(());
             }
-            set.fill(&mut row, &event.decision.event, entry.at_us, event.observations, self.label(entry))?;
+
+            let entry = &self.log.entries[index];
+            let aftermath = self.aftermath(entry, event.decision);
+            set.fill(&mut row, &event.decision.event, entry.at_us, event.observations, aftermath)?;
             sink(&row)
         })?;
 
         if row.is_empty() { Err(set.no_events()) } else { Ok(()) }
     }
 
-    fn label(&self, entry: &Entry) -> Option<(&str, Option<i64>)> {
-        let label = self.log.labels.get(entry.label)?;
-        Some((label, (entry.known_us != NEVER_US).then_some(entry.known_us)))
+    /// Samples the events in the period. Fails like [`OfflineRun::backtest`].
+    pub fn sample(
+        &self,
+        examples: &mut Examples<'_>,
+        progress: &mut dyn Progress,
+        rejected: &mut Vec<Rejection>,
+    ) -> Result<(), Abort> {
+        let labels = (0..=self.log.labels.texts.len() as u32).map(|number| self.log.labels.get(number));
+        let means_fraud = Vec::from_iter(labels.map(|label| examples.policy.event.is_fraud(label)));
+        let is_fraud = |index: usize| means_fraud[self.log.entries[index].label as usize];
+
+        // Knowing the rates in advance avoids evaluating the events that are not sampled.
+        let frauds = self.selected.clone().filter(|index| is_fraud(*index)).count();
+        examples.sampler.expect(self.selected.len() - frauds, frauds);
+        let is_admitted = |index: usize| examples.sampler.admits(index as u64, is_fraud(index)).is_some();
+        let is_wanted = Vec::from_iter((0..self.selected.end).map(is_admitted));
+
+        self.replay(&|index| is_wanted[index], progress, rejected, &mut |index, event| {
+            examples.add(index as u64, event)
+        })
+    }
+
+    fn aftermath<'a>(&'a self, entry: &Entry, decision: &'a StoredDecision<'_>) -> Aftermath<'a> {
+        let label = self.log.labels.get(entry.label);
+        Aftermath {
+            action: &decision.evaluation.action,
+            label,
+            known_us: (entry.known_us != NEVER_US).then_some(entry.known_us),
+            evidence: Evidence::new(self.log.policy(entry), decision, label, self.clock),
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) struct State<'r> {
 
 impl<'r> State<'r> {
     pub(super) fn new(run: &'r OfflineRun<'r>) -> Result<State<'r>, Abort> {
-        let mut sandbox = Sandbox::new(run.catalog, &[], &MemoryScratch::unlimited());
+        let mut sandbox = Sandbox::new(run.catalog, &[], &MemoryScratch::unlimited(), run.clock);
         for policy in run.policies.of_pack(&run.log.policies[0].id.pack) {
             lists::create_missing(&mut sandbox.store, &policy.sources.lists, 0)?;
         }
@@ -73,7 +73,7 @@ impl<'r> State<'r> {
             && let Some(Reverse((due_us, _, index, task))) = self.tasks.pop()
         {
             let log = &self.run.log;
-            let decided = self.run.decision(index, Vec::new());
+            let decided = self.run.identified(index, Vec::new());
             let entry = &log.entries[index];
             let policy = log.policy(entry);
             let label = log.labels.get(entry.label);

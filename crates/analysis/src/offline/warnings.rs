@@ -1,6 +1,9 @@
 //! Reports the ways in which an offline run can differ from a server.
 
-use super::{OfflineRun, log::NEVER_US};
+use super::{
+    OfflineRun,
+    log::{Entry, NEVER_US},
+};
 use crate::mapping::is_read;
 use rustc_hash::FxHashSet;
 use tollgate_procedures::transaction::Outcome;
@@ -114,6 +117,19 @@ impl OfflineRun<'_> {
             && let count @ 1.. = labeled().filter(|entry| entry.known_us == NEVER_US).count()
         {
             found.push(format!("labels without a time, which rules never see: {count}; add --label-delay"));
+        }
+
+        // Exports often fill a fraud column with 0 for every payment that has no chargeback.
+        let is_declined = |entry: &&Entry| {
+            log.actions
+                .get(entry.action)
+                .is_some_and(|action| past_action(&policy.logic, action).1.is_declined())
+        };
+        let mut declined = labeled().filter(is_declined).peekable();
+        if declined.peek().is_some() && !declined.any(|entry| event.is_fraud(log.labels.get(entry.label))) {
+            found.push(
+                "all labeled declines count as genuine; clear their labels if nobody checked them".into(),
+            );
         }
 
         let actions = log.actions.texts.iter().map(String::as_str);

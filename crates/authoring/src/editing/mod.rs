@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use source::{PolicyFile, string, with_line_endings};
 use std::collections::BTreeSet;
 use tollgate_rules::{Diagnostic, NAME_RULE, SCHEMA_FILE, is_name};
-use toml_edit::{Item, Table, Value};
+use toml_edit::{DocumentMut, InlineTable, Item, Table, Value};
 use utoipa::ToSchema;
 
 /// The editable keys of a `[[rule]]` section. Edits leave its other keys unchanged.
@@ -115,6 +115,31 @@ pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), E
     let file = source.file.to_string();
     let text = edit.apply(&source).map_err(EditError::Invalid)?;
     PolicyFile::parse(&file, &text).map_err(EditError::Layout)?;
+    files.insert(file, text);
+    Ok(())
+}
+
+/// Adds features, given by name and expression, and a scoring group, given by name and limit, to a policy.
+pub(crate) fn add_definitions<'a>(
+    files: &mut Files,
+    policy: &str,
+    features: impl Iterator<Item = (&'a str, &'a str)>,
+    group: Option<(&str, i64)>,
+) -> Result<(), EditError> {
+    let source = PolicyFile::all(files).find(|source| source.policy() == policy);
+    let source = source.ok_or_else(|| EditError::UnknownPolicy(policy.to_string()))?;
+    let file = source.file.to_string();
+    let mut document: DocumentMut = source.text.parse().map_err(|_| EditError::Layout(file.clone()))?;
+
+    for (name, expression) in features {
+        document.entry("features").or_insert_with(toml_edit::table)[name] = toml_edit::value(expression);
+    }
+    if let Some((name, limit)) = group {
+        let groups = document["score"]["groups"].or_insert(toml_edit::value(InlineTable::new()));
+        groups[name].or_insert(toml_edit::value(limit));
+    }
+
+    let text = with_line_endings(source.text, &document.to_string());
     files.insert(file, text);
     Ok(())
 }

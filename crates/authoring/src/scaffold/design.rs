@@ -2,14 +2,13 @@
 
 use super::{
     counted,
-    names::Names,
-    profile::{AMOUNT_SYMBOLS, FileProfile, Profile},
-    roles::{Roles, fraud_values},
+    profile::{FileProfile, Profile},
+    roles::{LABEL_DELAY_DEFAULT_US, Roles, fraud_values},
 };
+use crate::names::Names;
+use std::collections::BTreeSet;
+use tollgate_analysis::mapping::TIME_JOINER;
 use tollgate_schema::types::{TEXT, Type};
-
-/// The start of a relative time column in Unix seconds: 2000-01-01.
-const ORIGIN_SECONDS: i64 = 946_684_800;
 
 const PERSONAL: &str = "email phone address street ip iban dob birth ssn first_name last_name full_name \
     customer_name card_name cardholder";
@@ -22,8 +21,6 @@ pub(super) struct Column {
     pub(super) is_personal: bool,
     /// Whether the type is `TOKEN`, in which case `column_type` is that of the numbers.
     pub(super) is_token: bool,
-    /// The field that callers send instead, if the column is parsed from a string.
-    pub(super) text_field: Option<String>,
     /// The entry in `[import.columns]`.
     pub(super) header: Option<String>,
     /// The expression in `[event.inputs]`.
@@ -39,15 +36,9 @@ impl Column {
             is_required: false,
             is_personal: false,
             is_token: false,
-            text_field: None,
             header,
             input: None,
         }
-    }
-
-    /// Returns the name of the field that callers send.
-    pub(super) fn field(&self) -> &str {
-        self.text_field.as_ref().unwrap_or(&self.name)
     }
 }
 
@@ -65,6 +56,8 @@ pub(super) struct Design {
     /// The fields that are accepted but never stored.
     pub(super) discarded: Vec<Column>,
     pub(super) names: Names,
+    /// The time that labels take, according to the column of label times.
+    pub(super) measured_delay_us: Option<i64>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -105,6 +98,7 @@ impl Design {
         if file.malformed_rows > 0 {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
         }
+        warnings.extend(roles.warnings.iter().cloned());
         if entities.is_empty() {
             let remedy = roles.style.instruction("entities");
             warnings.push(format!("without an entity, rules cannot read earlier events; {remedy}"));
@@ -121,8 +115,48 @@ impl Design {
             others,
             discarded,
             names,
+            measured_delay_us: None,
             warnings,
         }
+    }
+
+    pub(super) fn ignore_label_times(&mut self) {
+        self.measured_delay_us = None;
+        self.roles.label_time = None;
+        self.roles.label_delay_us.get_or_insert(LABEL_DELAY_DEFAULT_US);
+    }
+
+    /// Returns the spellings of NULL that occur in string columns. Other types recognize them all.
+    pub(super) fn nulls(&self) -> Vec<String> {
+        let mut nulls = BTreeSet::new();
+        for (index, column) in self.file.columns.iter().enumerate() {
+            let is_key = self.roles.entities.contains(&index) || self.roles.label == Some(index);
+            if is_key || column.value_type() == TEXT {
+                // NA is also Namibia, and None can be a category.
+                let markers = column.null_markers.iter();
+                nulls.extend(markers.filter(|marker| is_key || !["NA", "None"].contains(&marker.as_str())));
+            }
+        }
+
+        nulls.into_iter().cloned().collect()
+    }
+
+    /// Returns the file's fraud labels, and the default ones unless the file gives them another meaning.
+    pub(super) fn fraud_labels(&self) -> Vec<String> {
+        let mut fraud = self.roles.fraud.clone();
+        let labels = self.roles.label.and_then(|index| self.file.columns[index].categories());
+
+        // pandas writes `True` and `1.0` for labels that clients send as `true` and `1`.
+        let sent = self.roles.fraud.iter().filter_map(|label| {
+            if label.eq_ignore_ascii_case("true") { Some("true") } else { label.strip_suffix(".0") }
+        });
+        for label in sent.chain(["fraud", "chargeback"]).map(String::from) {
+            if !fraud.contains(&label) && labels.is_none_or(|all| !all.contains(&label)) {
+                fraud.push(label);
+            }
+        }
+
+        fraud
     }
 
     /// Returns the columns in table order, without those for the decision and the label.
@@ -135,7 +169,8 @@ impl Design {
 impl Builder<'_> {
     fn column(&mut self, index: usize) -> Option<Column> {
         let profile = &self.file.columns[index];
-        if [self.roles.label, self.roles.label_time].contains(&Some(index)) {
+        let is_time_part = self.roles.has_derived_time() && self.roles.time.contains(&index);
+        if is_time_part || [self.roles.label, self.roles.label_time].contains(&Some(index)) {
             return None;
         }
 
@@ -146,13 +181,16 @@ impl Builder<'_> {
             || profile.is_named(PERSONAL) && !profile.is_named("country domain")
             || ["name", "first", "last"].contains(&name.as_str());
 
+        // Other timestamps tend to have the format of the event time.
+        let is_time = self.roles.time.len() == 1
+            && profile.numbers == 0
+            && profile.formats.iter().any(|(format, count)| {
+                Some(format) == self.roles.time_format.as_ref() && *count == profile.present
+            });
+        let column_type = if is_time { Type::Timestamp } else { profile.value_type() };
+
         let input = if is_token { card_normalizer(profile, &name) } else { None };
-        Some(Column {
-            is_personal,
-            is_token,
-            input,
-            ..Column::new(name, profile.value_type(), Some(&profile.header))
-        })
+        Some(Column { is_personal, is_token, input, ..Column::new(name, column_type, Some(&profile.header)) })
     }
 
     /// Takes a column that must not be stored.
@@ -196,7 +234,7 @@ impl Builder<'_> {
         Column { column_type, ..column }
     }
 
-    /// Changes the type of a column from which another is computed, and returns its name.
+    /// Changes the type of a column that has another role than a key, and returns its name.
     fn source(&mut self, index: usize, column_type: Type) -> String {
         let column = self.columns[index].as_mut().expect("a column has only one role");
         column.column_type = column_type;
@@ -205,21 +243,12 @@ impl Builder<'_> {
     }
 
     fn time(&mut self) -> Column {
-        let index = self.roles.time;
-        let input = match (self.roles.time_unit_us, self.roles.clock) {
-            (Some(unit_us), _) => {
-                let count = self.source(index, self.file.columns[index].number_type(false));
-                format!("timestamp({ORIGIN_SECONDS} + int({count} * {}))", unit_us as f64 / 1e6)
-            }
-            (_, Some(clock)) => {
-                let date = self.source(index, Type::Timestamp);
-                let clock = self.source(clock, TEXT);
-                format!("timestamp(string({date}).substring(0, 11) + {clock})")
-            }
-            _ => return self.take(index, Type::Timestamp),
-        };
+        if !self.roles.has_derived_time() {
+            return self.take(self.roles.time[0], Type::Timestamp);
+        }
 
-        Column { input: Some(input), ..Column::new(self.names.add("at"), Type::Timestamp, None) }
+        let headers = Vec::from_iter(self.roles.time.iter().map(|index| &*self.file.columns[*index].header));
+        Column::new(self.names.add("at"), Type::Timestamp, Some(&headers.join(TIME_JOINER)))
     }
 
     fn entity(&mut self, index: usize, id: &str) -> (String, Column) {
@@ -253,17 +282,7 @@ impl Builder<'_> {
     fn amount(&mut self, index: usize) -> Column {
         let profile = &self.file.columns[index];
         let is_required = profile.present == self.file.rows;
-        let Some((thousands, point)) = profile.separators() else {
-            return Column { is_required, ..self.take(index, profile.number_type(true)) };
-        };
-
-        let column = self.take(index, TEXT);
-        let field = self.names.add(&format!("{}_text", column.name));
-        let removed = AMOUNT_SYMBOLS.into_iter().chain([thousands]);
-        let removals = String::from_iter(removed.map(|symbol| format!(".replace(\"{symbol}\", \"\")")));
-        let point = if point == ',' { ".replace(\",\", \".\")" } else { "" };
-        let input = Some(format!("decimal({field}{removals}{point})"));
-        Column { column_type: Type::Decimal, is_required, text_field: Some(field), input, ..column }
+        Column { is_required, ..self.take(index, profile.number_type(true)) }
     }
 
     /// Returns a column without a role, unless it should not be stored.
@@ -274,9 +293,7 @@ impl Builder<'_> {
         let is_outcome = profile.is_named("fraud scenario label") && fraud_values(profile).is_some()
             || profile.is_named("dispute disputed chargeback refunded") && !profile.is_named("count rate");
 
-        if index == self.roles.time {
-            return Some(self.take(index, column_type));
-        } else if is_outcome && self.roles.label.is_some() {
+        if is_outcome && self.roles.label.is_some() {
             self.warnings.push(format!(
                 "omitted {header}, which may reveal the label; add it to schema.sql if callers know it"
             ));

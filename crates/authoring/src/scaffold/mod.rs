@@ -1,23 +1,24 @@
 //! Generates a pack from a file of past events, for `tollgate rules new` and the console's Setup page.
 //!
 //! The first scan of the file builds a `profile` of each column, from which `roles` and `design` derive the
-//! event table. The second scan measures `thresholds` for the `starter` rules. `render` produces the files.
+//! event table. Another scan replays the events to `learn` its rules. `render` produces the files.
 
 mod design;
-mod names;
+mod learn;
 mod profile;
 mod render;
 mod roles;
-mod starter;
-mod thresholds;
 
 pub use profile::FileProfile;
 
+use crate::suggest::Suggestions;
 use anyhow::{Result, anyhow, ensure};
 use design::Design;
 use serde::{Deserialize, Serialize};
+use tollgate_analysis::{Period, Progress, mapping::TIME_JOINER};
 use tollgate_cel::format_duration;
 use tollgate_registry::{Registry, registry::check_pack};
+use tollgate_rules::{Diagnostic, model::NumberFormat};
 use tollgate_schema::{catalog::PackDef, redact, types::Type};
 use utoipa::ToSchema;
 
@@ -44,12 +45,13 @@ pub trait Source {
 pub struct PackOptions {
     /// The column with a unique event ID.
     pub id: Option<String>,
-    /// The column with the event time.
+    /// The column with the event time, or several, such as `Date + Time`.
     pub time: Option<String>,
     /// The format of the timestamps, such as `%m/%d/%Y %H:%M`.
     pub time_format: Option<String>,
     /// The unit of a time column that counts from an arbitrary start, such as `1h`.
     pub time_unit: Option<String>,
+    pub number_format: Option<NumberFormat>,
     /// The columns that identify a customer, card or other entity. The first partitions the table.
     pub entities: Option<Vec<String>>,
     /// The column with the amount.
@@ -69,6 +71,8 @@ pub struct PackOptions {
     pub label_delay: Option<String>,
     /// The column with the time at which the label became known.
     pub label_time: Option<String>,
+    /// The number of reviews per day that the rules may cause. The default is 100.
+    pub reviews_per_day: Option<u32>,
     #[serde(skip)]
     pub style: OptionStyle,
 }
@@ -140,10 +144,12 @@ pub struct Generated {
     pub options: PackOptions,
     /// The number of well-formed rows.
     pub rows: u64,
+    /// The rules that the pack has received, and their accuracy.
+    pub suggestions: Suggestions,
     pub warnings: Vec<String>,
 }
 
-/// Generates a pack and checks that it compiles.
+/// Generates a pack, with rules that are learned from the events in `period`, and checks that it compiles.
 ///
 /// # Errors
 ///
@@ -153,30 +159,31 @@ pub fn generate(
     source: &dyn Source,
     profile: FileProfile,
     options: &PackOptions,
+    period: &Period,
+    progress: &mut dyn Progress,
 ) -> Result<Generated> {
     let roles = roles::Roles::find(options, &profile)?;
     let mut design = Design::new(profile, roles);
-    let thresholds = thresholds::Thresholds::measure(source, &mut design)?;
-    let starter = starter::Starter::new(&design, &thresholds);
+    let suggestions = learn::suggest(name, source, &mut design, period, progress)?;
     ensure!(
-        !starter.rules.is_empty(),
-        "no starter rule fits these columns; {} or {}",
+        !suggestions.rules.is_empty(),
+        "no rule fits these columns; {} or {}",
         options.style.instruction("amount"),
         options.style.name("entities")
     );
 
-    let pack = PackDef { files: render::files(name, &design, &starter)?, name: name.to_owned() };
-    let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
+    let pack = render::pack(name, &design, &suggestions)?;
+    let (_, warnings) = check(&pack)?;
+    design.warnings.extend(warnings.iter().map(ToString::to_string));
+
+    let options = effective_options(&design);
+    Ok(Generated { pack, options, rows: design.file.rows, suggestions, warnings: design.warnings })
+}
+
+fn check(pack: &PackDef) -> Result<(Registry, Vec<Diagnostic>)> {
+    check_pack(&Registry::new(), pack).map_err(|errors| {
         let errors = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
         anyhow!("cannot generate a valid pack from this file:\n{errors}")
-    })?;
-
-    design.warnings.extend(warnings.iter().map(ToString::to_string));
-    Ok(Generated {
-        pack,
-        options: effective_options(&design),
-        rows: design.file.rows,
-        warnings: design.warnings,
     })
 }
 
@@ -188,13 +195,13 @@ pub fn table_name(pack: &str) -> String {
 fn effective_options(Design { file, roles, .. }: &Design) -> PackOptions {
     let header = |index: usize| file.columns[index].header.clone();
     let header_or_empty = |index: Option<usize>| Some(index.map(header).unwrap_or_default());
-    let has_delay = roles.label.is_some() && roles.label_time.is_none();
 
     PackOptions {
         id: header_or_empty(roles.id),
-        time: Some(header(roles.time)),
+        time: Some(Vec::from_iter(roles.time.iter().copied().map(header)).join(TIME_JOINER)),
         time_format: roles.time_format.clone(),
         time_unit: roles.time_unit_us.map(format_duration),
+        number_format: Some(file.number_format).filter(|format| *format != NumberFormat::Plain),
         entities: Some(roles.entities.iter().copied().map(header).collect()),
         amount: header_or_empty(roles.amount),
         currency: roles.currency.clone(),
@@ -202,8 +209,9 @@ fn effective_options(Design { file, roles, .. }: &Design) -> PackOptions {
         minor_units: Some(roles.has_minor_units),
         label: header_or_empty(roles.label),
         fraud: roles.fraud.clone(),
-        label_delay: has_delay.then(|| format_duration(roles.label_delay_us)),
+        label_delay: roles.label_delay_us.map(format_duration),
         label_time: roles.label_time.map(header),
+        reviews_per_day: Some(roles.reviews_per_day),
         style: roles.style,
     }
 }

@@ -1,15 +1,18 @@
 //! Column statistics and type inference. Every row is read, and memory use is independent of the file size.
 
-use super::{Row, Source, names::snake_case};
+use super::{PackOptions, Source};
+use crate::names::{self, snake_case};
 use anyhow::{Result, ensure};
 use std::{
     collections::BTreeSet,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 use tollgate_analysis::{
-    mapping::is_null_marker,
-    times::{parse_time, parse_with},
+    mapping::{is_null_marker, unique_headers},
+    numbers::plain_number,
+    times::{parse_clock, parse_time, parse_with},
 };
+use tollgate_rules::model::NumberFormat;
 use tollgate_schema::{
     redact,
     token::TOKEN_BYTES,
@@ -39,6 +42,7 @@ pub struct FileProfile {
     pub(super) columns: Vec<Profile>,
     pub rows: u64,
     pub(super) malformed_rows: u64,
+    pub(super) number_format: NumberFormat,
 }
 
 /// The statistics of one column. Each count is the number of values that are valid in that form.
@@ -50,6 +54,8 @@ pub(super) struct Profile {
     /// The type in a Parquet file.
     declared: Option<Type>,
     pub(super) present: u64,
+    /// The spellings of NULL that occur.
+    pub(super) null_markers: BTreeSet<String>,
     booleans: u64,
     uuids: u64,
     integers: u64,
@@ -64,9 +70,13 @@ pub(super) struct Profile {
     times: u64,
     /// Times of day, such as `10:20:30`.
     pub(super) clocks: u64,
+    /// Values with a colon, which every time of day has.
+    colons: u64,
+    /// Values other than numbers that have a digit, and no spaces or colons.
+    alphanumerics: u64,
     /// Candidate timestamp formats with their counts.
     pub(super) formats: Vec<(String, u64)>,
-    fraction_digits_max: usize,
+    pub(super) fraction_digits_max: usize,
     pub(super) bytes_max: usize,
     pub(super) has_negative: bool,
     /// Numbers that are large enough to be Unix times.
@@ -85,14 +95,46 @@ pub(super) struct Profile {
 }
 
 impl FileProfile {
-    /// Scans a file. Fails if it cannot be read, has no rows or repeats a column name.
-    pub fn read(data: &dyn Source, time_format: Option<&str>) -> Result<FileProfile> {
-        let mut seen = BTreeSet::new();
-        for header in data.headers().iter().filter(|header| !header.is_empty()) {
-            ensure!(seen.insert(header), "the header has several columns named {header}; rename all but one");
+    /// Scans a file. Fails if it cannot be read or has no rows.
+    pub fn read(data: &dyn Source, options: &PackOptions) -> Result<FileProfile> {
+        let time_format = options.time_format.as_deref();
+        let file = FileProfile::scan(data, time_format, options.number_format.unwrap_or_default())?;
+
+        // The numbers of a typed file are always plain.
+        match file.guess_number_format().filter(|_| options.number_format.is_none() && data.types().is_none())
+        {
+            Some(format) => FileProfile::scan(data, time_format, format),
+            None => Ok(file),
+        }
+    }
+
+    /// Returns the format that some column of numbers needs, if any.
+    fn guess_number_format(&self) -> Option<NumberFormat> {
+        let with_more = |style: usize| {
+            let fits = move |column: &&Profile| {
+                column.is_mostly(column.formatted[style])
+                    && column.formatted[style] > column.formatted[1 - style]
+            };
+            self.columns.iter().filter(fits)
+        };
+
+        // A list such as `1,2` must not outvote amounts with a decimal point.
+        let has_points = with_more(0).next().is_some();
+        if with_more(1).any(|column| !has_points || column.is_named(MONEY)) {
+            return Some(NumberFormat::Comma);
         }
 
-        let columns = data.headers().iter().enumerate().map(|(index, header)| Profile {
+        let is_formatted = |it: &Profile| it.is_mostly(it.formatted[0]) && it.formatted[0] > it.numbers;
+        self.columns.iter().any(is_formatted).then_some(NumberFormat::Point)
+    }
+
+    fn scan(
+        data: &dyn Source,
+        time_format: Option<&str>,
+        number_format: NumberFormat,
+    ) -> Result<FileProfile> {
+        let headers = unique_headers(data.headers());
+        let columns = headers.iter().enumerate().map(|(index, header)| Profile {
             header: header.clone(),
             name: snake_case(header),
             declared: data.types().map(|types| types[index]),
@@ -100,28 +142,32 @@ impl FileProfile {
             ..Profile::default()
         });
 
-        let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0 };
+        let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0, number_format };
         let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
-                if let Some(text) = cell(row, index) {
-                    column.add(text);
+                match row(index).map(str::trim) {
+                    None | Some("") => {}
+                    Some(text) if is_null_marker(text) => drop(column.null_markers.insert(text.to_owned())),
+                    Some(text) => column.add(text, number_format),
                 }
             }
             true
         })?;
 
         file.malformed_rows = malformed_rows;
+        ensure!(
+            file.rows > 0 || malformed_rows == 0,
+            "no row has the {} fields of the first line; remove any lines before the header, and any \
+             separators at the ends of the rows",
+            headers.len()
+        );
         ensure!(file.rows > 0, "the file has no valid rows; it needs a header and events");
         Ok(file)
     }
 }
 
-pub(super) fn cell<'r>(row: Row<'r>, index: usize) -> Option<&'r str> {
-    row(index).map(str::trim).filter(|text| !text.is_empty() && !is_null_marker(text))
-}
-
-pub(super) fn hash(text: &str) -> u64 {
+fn hash(text: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(text)
 }
 
@@ -129,29 +175,28 @@ pub(super) fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// The characters that are removed from a formatted amount, apart from its thousands separator.
-pub(super) const AMOUNT_SYMBOLS: [char; 4] = ['$', '€', '£', ' '];
-/// Pairs of a thousands separator and a decimal separator.
-const SEPARATORS: [(char, char); 2] = [(',', '.'), ('.', ',')];
-
-pub(super) fn formatted_amount(text: &str, (thousands, point): (char, char)) -> Option<f64> {
-    let (whole, fraction) = text.split_once(point).unwrap_or((text, ""));
-    let is_grouped =
-        whole.split(thousands).skip(1).all(|group| group.trim_matches(AMOUNT_SYMBOLS).len() == 3);
-    let plain = format!("{}.{fraction}", whole.replace(thousands, "")).replace(AMOUNT_SYMBOLS, "");
-    if is_grouped { number(&plain) } else { None }
-}
-
 /// Returns the common formats that [`parse_time`] does not recognize because they are ambiguous.
 fn time_formats() -> impl Iterator<Item = String> {
-    let dates = ["%m/%d/%y", "%d/%m/%y", "%m/%d/%Y", "%d/%m/%Y", "%m-%d-%Y", "%d-%m-%Y"];
+    let dates = [
+        "%m/%d/%y",
+        "%d/%m/%y",
+        "%m/%d/%Y",
+        "%d/%m/%Y",
+        "%m-%d-%Y",
+        "%d-%m-%Y",
+        "%d.%m.%y",
+        "%d-%b-%y",
+        "%d-%b-%Y",
+        "%d %b %Y",
+        "%b %d, %Y",
+    ];
     let clocks = ["", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p"];
     let separated = dates.into_iter().flat_map(move |date| clocks.map(|clock| format!("{date}{clock}")));
     separated.chain(["%Y%m%d", "%Y%m%d%H%M%S"].map(String::from))
 }
 
 impl Profile {
-    fn add(&mut self, text: &str) {
+    fn add(&mut self, text: &str, format: NumberFormat) {
         self.present += 1;
         self.bytes_max = self.bytes_max.max(text.len());
         if self.present <= SAMPLE_VALUES {
@@ -164,26 +209,25 @@ impl Profile {
         self.add_card_data(text);
         self.add_formatted_time(text);
         self.booleans += u64::from(parse_boolean(text).is_some());
-        let number = number(text);
-        let is_amount_character = |character: char| {
-            matches!(character, '0'..='9' | '-' | '.' | ',') || AMOUNT_SYMBOLS.contains(&character)
-        };
-        if text.chars().all(is_amount_character) {
-            self.has_negative |= text.contains('-');
-            for (count, separators) in self.formatted.iter_mut().zip(SEPARATORS) {
-                *count += u64::from(match number {
-                    Some(_) => text.split_once(separators.0).is_none_or(|(_, group)| group.len() == 3),
-                    None => formatted_amount(text, separators).is_some(),
-                });
-            }
+        let plain = plain_number(text, format);
+        let number = plain.as_deref().and_then(number);
+
+        // Most columns are ruled out by their first values, which saves parsing the rest.
+        for (count, format) in self.formatted.iter_mut().zip([NumberFormat::Point, NumberFormat::Comma]) {
+            let is_possible = self.present - *count < SAMPLE_VALUES;
+            let is_valid =
+                || number.is_some() && !text.contains(['.', ',']) || plain_number(text, format).is_some();
+            *count += u64::from(is_possible && is_valid());
         }
 
-        let Some(number) = number else {
+        let Some((number, text)) = number.zip(plain.as_deref()) else {
             self.uuids += u64::from(text.len() == 36 && parse_uuid(text).is_some());
             // A failed parse is slow, because it tries every format.
             let may_be_time = self.present - self.times < SAMPLE_VALUES && text.starts_with(char::is_numeric);
             self.times += u64::from(may_be_time && parse_time(text).is_some());
-            self.clocks += u64::from(matches!(text.as_bytes(), [b'0'..=b'2', _, b':', _, _, ..]));
+            self.colons += u64::from(text.contains(':'));
+            self.alphanumerics += u64::from(text.contains(char::is_numeric) && !text.contains([' ', ':']));
+            self.clocks += u64::from(text.len() <= 18 && text.contains(':') && parse_clock(text).is_some());
             return;
         };
 
@@ -191,6 +235,7 @@ impl Profile {
         let is_padded = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..]);
         self.codes += u64::from(is_padded || !is_integer && !text.contains(['.', 'e', 'E']));
         self.numbers += 1;
+        self.has_negative |= number < 0.0;
         self.integers += u64::from(is_integer);
         self.float_integers +=
             u64::from(text.strip_suffix(".0").is_some_and(|whole| whole.parse::<i64>().is_ok()));
@@ -258,8 +303,7 @@ impl Profile {
 
     /// Returns the position of the first of the space-separated `words` that occurs in the column's name.
     pub(super) fn rank(&self, words: &str) -> Option<usize> {
-        let name = format!("_{}_", self.name.trim_end_matches(char::is_numeric));
-        words.split(' ').position(|word| ["", "id"].iter().any(|id| name.contains(&format!("_{word}{id}_"))))
+        names::rank(&self.name, words)
     }
 
     pub(super) fn is_named(&self, words: &str) -> bool {
@@ -274,6 +318,11 @@ impl Profile {
     /// Returns whether the values are unique, apart from a few repeated rows.
     pub(super) fn is_unique(&self) -> bool {
         self.sample.len() as u64 * 100 >= self.present.clamp(1, SAMPLE_VALUES) * 95
+    }
+
+    /// Returns the number of distinct values among the first ones.
+    pub(super) fn variety(&self) -> usize {
+        self.sample.len()
     }
 
     /// Returns the distinct values, if there are few.
@@ -291,18 +340,20 @@ impl Profile {
         self.is_mostly(self.times) || self.best_formats().next().is_some()
     }
 
+    pub(super) fn has_only_dates(&self) -> bool {
+        self.has_dates() && self.bytes_max <= "Jan 21, 2026".len() && self.colons == 0
+    }
+
+    /// Returns whether the values look like identifiers, such as `C1043` or an IBAN, and not like words.
+    pub(super) fn looks_like_codes(&self) -> bool {
+        self.is_mostly(self.codes + self.alphanumerics) && !self.has_dates()
+    }
+
     /// Returns the formats that fit the most values, if the column needs a format.
     pub(super) fn best_formats(&self) -> impl Iterator<Item = &str> {
         let best = self.formats.iter().map(|(_, count)| *count).max();
         let best = best.filter(|count| self.is_mostly(*count) && *count > self.times);
         self.formats.iter().filter(move |(_, count)| Some(*count) == best).map(|(format, _)| format.as_str())
-    }
-
-    /// Returns the thousands and decimal separators if the values are formatted amounts.
-    pub(super) fn separators(&self) -> Option<(char, char)> {
-        let style = if self.formatted[1] > self.formatted[0] { 1 } else { 0 };
-        let count = self.formatted[style];
-        (count > self.numbers && self.is_mostly(count)).then_some(SEPARATORS[style])
     }
 
     /// Returns the number of values that cannot be read as `column_type`.

@@ -1,18 +1,20 @@
 //! Formats the schema, policy and test cases of a new pack.
 
-use super::{
-    design::{Column, Design, type_name},
-    starter::{REVIEW_POINTS, Rule, Scenario, Starter},
+use super::design::{Column, Design, type_name};
+use crate::{
+    names::{quoted, quoted_list},
+    suggest::{REVIEW_GROUP, SuggestedRule, Suggestions},
 };
 use std::fmt::{self, Write};
-use tollgate_schema::types::Type;
+use tollgate_cel::format_duration;
+use tollgate_rules::model::NumberFormat;
+use tollgate_schema::{catalog::PackDef, types::Type};
 
-/// Returns the name and contents of each file.
-pub(super) fn files(
-    pack: &str,
-    design: &Design,
-    starter: &Starter,
-) -> Result<Vec<(String, String)>, fmt::Error> {
+/// The scores from which events are reviewed and declined.
+const REVIEW_POINTS: i64 = 40;
+const DECLINE_POINTS: i64 = 80;
+
+pub(super) fn pack(pack: &str, design: &Design, suggestions: &Suggestions) -> Result<PackDef, fmt::Error> {
     let table = super::table_name(pack);
     let mut schema = String::new();
     let mut policy = String::new();
@@ -23,39 +25,29 @@ pub(super) fn files(
         "# Scores each event from 0 to 100. The rules are a starting point: backtest and adjust them.\n"
     )?;
     writeln!(policy, "policy = \"events\"\nprocedure = \"{pack}_decide\"")?;
-    write_event(&mut policy, &table, design, starter)?;
+    write_event(&mut policy, &table, design)?;
     writeln!(policy, "\n[http]\npath = \"/api/v1/decide/{pack}\"\n\n[http.answer]")?;
     for field in ["id", "action", "score", "rules", "reasons"] {
         writeln!(policy, "{field} = \"decision.{field}\"")?;
     }
 
-    writeln!(policy, "\n[review]\na_day = 100  # the number of reviews that your team can handle")?;
+    let reviews = design.roles.reviews_per_day;
+    writeln!(policy, "\n[review]\na_day = {reviews}  # the number of reviews that your team can handle")?;
     write_import(&mut policy, design)?;
 
     let lists = list_rules(pack, design);
     write_lists(&mut policy, &lists)?;
-    write_rules(&mut policy, starter)?;
+    write_rules(&mut policy, suggestions)?;
 
     let mut tests = "# Each case starts with an empty database. All values are made up.\n".to_owned();
-    for rule in &starter.rules {
-        write_case(&mut tests, design, &rule.name, &rule.scenario)?;
-    }
+    write_case(&mut tests, design, "an event has a valid format", "")?;
     for rule in &lists {
         write_list_case(&mut tests, design, rule)?;
     }
 
     let files = [("events.test.toml", tests), ("events.toml", policy), ("schema.sql", schema)];
-    Ok(files.map(|(name, text)| (name.to_owned(), text)).into())
-}
-
-/// Returns a string literal that is valid in both TOML and CEL.
-fn quoted(text: &str) -> String {
-    // Escaping apostrophes allows the literal within an expression in single quotes.
-    serde_json::Value::from(text).to_string().replace('\'', "\\u0027").replace('\x7f', "\\u007f")
-}
-
-pub(super) fn quoted_list(texts: &[String]) -> String {
-    format!("[{}]", Vec::from_iter(texts.iter().map(|text| quoted(text))).join(", "))
+    let files = files.map(|(name, text)| (name.to_owned(), text)).into();
+    Ok(PackDef { name: pack.to_owned(), files })
 }
 
 /// Writes a TOML table unless it has no entries.
@@ -95,14 +87,17 @@ fn write_schema(out: &mut String, table: &str, design: &Design) -> fmt::Result {
     Ok(())
 }
 
-fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter) -> fmt::Result {
+fn write_event(out: &mut String, table: &str, design: &Design) -> fmt::Result {
     let id = &design.id.name;
     let time = &design.time.name;
     writeln!(out, "\n[event]\ntable = \"{table}\"\nhistory = \"events\"\nid = \"{id}\"\ntime = \"{time}\"")?;
     writeln!(out, "time_mode = \"event\"  # use \"arrival\" if callers could backdate events")?;
     writeln!(out, "label = \"label\"")?;
     if design.roles.label.is_some() {
-        writeln!(out, "fraud = {}", quoted_list(&starter.fraud))?;
+        writeln!(out, "fraud = {}", quoted_list(&design.fraud_labels()))?;
+    }
+    if let Some(delay) = design.measured_delay_us.map(format_duration) {
+        writeln!(out, "label_delay = \"{delay}\"  # nine in ten frauds were reported within this time")?;
     }
 
     if let Some(amount) = &design.amount {
@@ -123,12 +118,10 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         writeln!(out, "optional_fields = {}", quoted_list(&names))?;
     }
 
-    let fields =
-        design.columns().filter_map(|column| Some(format!("{} = \"TEXT\"", column.text_field.as_ref()?)));
     let discarded = design.discarded.iter().map(|Column { name, column_type, .. }| {
         format!("{name} = \"{}\"  # accepted, but never stored", type_name(*column_type))
     });
-    write_table(out, "[event.fields]", fields.chain(discarded))?;
+    write_table(out, "[event.fields]", discarded)?;
 
     let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
     let inputs = design.columns().filter_map(|Column { name, input, .. }| {
@@ -152,16 +145,20 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
 fn write_import(out: &mut String, design: &Design) -> fmt::Result {
     let roles = &design.roles;
     let header = |index: usize| design.file.columns[index].header.clone();
-    let has_delay = roles.label.is_some() && roles.label_time.is_none();
+    let number_format = Some(design.file.number_format).filter(|format| *format != NumberFormat::Plain);
     let settings = [
         ("label_column", roles.label.map(header)),
         ("label_time", roles.label_time.map(header)),
-        ("label_delay", has_delay.then(|| tollgate_cel::format_duration(roles.label_delay_us))),
+        ("label_delay", roles.label_delay_us.map(format_duration)),
         ("time_format", roles.time_format.clone()),
+        ("time_unit", roles.time_unit_us.map(format_duration)),
+        ("number_format", number_format.map(|format| format.to_string())),
     ];
 
     let settings =
         settings.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", quoted(&value?))));
+    let nulls = Some(design.nulls()).filter(|nulls| !nulls.is_empty());
+    let settings = settings.chain(nulls.map(|nulls| format!("nulls = {}", quoted_list(&nulls))));
     write_table(
         out,
         "# Defaults for reading event files in backtests, exports and imports.\n[import]",
@@ -169,8 +166,8 @@ fn write_import(out: &mut String, design: &Design) -> fmt::Result {
     )?;
 
     let renamed = design.columns().chain(&design.discarded).filter_map(|column| {
-        let header = column.header.as_ref().filter(|header| *header != column.field())?;
-        Some(format!("{} = {}", column.field(), quoted(header)))
+        let header = column.header.as_ref().filter(|header| **header != column.name)?;
+        Some(format!("{} = {}", column.name, quoted(header)))
     });
 
     // These headers would otherwise be read as the original decision and the label.
@@ -219,28 +216,48 @@ fn write_lists(out: &mut String, rules: &[ListRule<'_>]) -> fmt::Result {
 
 fn write_list_case(out: &mut String, design: &Design, rule: &ListRule<'_>) -> fmt::Result {
     let (list, key) = &rule.lists[0];
-    let scenario = Scenario { amounts: vec![0.0; 2], ..Scenario::default() };
-    write_case(out, design, rule.name, &scenario)?;
-    writeln!(out, "lists.{list} = [{}]", test_key(key, 2))
+    let name = format!("{} {} gets {}", rule.name, key.name, rule.action);
+    write_case(out, design, &name, &format!(", expect.action = \"{}\"", rule.action))?;
+    writeln!(out, "lists.{list} = [{}]", test_key(key))
 }
 
-fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
-    let features = starter.features.iter().map(|(name, expression)| format!("{name} = '{expression}'"));
+fn write_rules(out: &mut String, suggestions: &Suggestions) -> fmt::Result {
+    let features = suggestions.features.iter().map(|(name, expression)| format!("{name} = '{expression}'"));
     write_table(out, "# Shared by rules, models and `tollgate rules export`.\n[features]", features)?;
-    for Rule { name, comment, when, points, reason, .. } in &starter.rules {
-        writeln!(out, "\n# {comment}\n[[rule]]\nname = \"{name}\"\nwhen = '{when}'")?;
-        writeln!(out, "points = {points}\nreason = \"{reason}\"")?;
+
+    for SuggestedRule { rule, validation, hits_per_day, .. } in &suggestions.rules {
+        let evidence = match validation {
+            Some(later) => {
+                let known = later.frauds + later.genuine;
+                format!(
+                    "In events later than those it was learned from, {} of {known} were fraud.",
+                    later.frauds
+                )
+            }
+            None => "The threshold is a high quantile of the file.".to_owned(),
+        };
+
+        writeln!(out, "\n# Adds about {hits_per_day} hits a day. {evidence}")?;
+        writeln!(out, "[[rule]]\nname = \"{}\"\nwhen = '{}'", rule.name, rule.when)?;
+        writeln!(out, "points = {}", rule.points.unwrap_or_default())?;
+        for (key, value) in [("group", &rule.group), ("reason", &rule.reason)] {
+            if let Some(value) = value {
+                writeln!(out, "{key} = {}", quoted(value))?;
+            }
+        }
     }
 
     writeln!(out, "\n# The score is the sum of the points, up to 100.\n[score]")?;
-    let total: u32 = starter.rules.iter().map(|rule| rule.points).sum();
-    let levels = [
-        (2 * REVIEW_POINTS, "HIGH", "DECLINE"),
-        (REVIEW_POINTS.min(total), "MEDIUM", "REVIEW"),
-        (0, "LOW", "APPROVE"),
-    ];
+    writeln!(out, "coverage = 0  # a rule whose values are missing does not match")?;
+    if suggestions.rules.iter().any(|rule| !rule.declines) {
+        let limit = DECLINE_POINTS - 1;
+        writeln!(out, "groups = {{ {REVIEW_GROUP} = {limit} }}  # these rules never add up to a decline")?;
+    }
 
-    for (from, level, action) in levels.into_iter().filter(|(from, ..)| *from <= total) {
+    let declines = suggestions.rules.iter().any(|rule| rule.declines);
+    let levels =
+        [(DECLINE_POINTS, "HIGH", "DECLINE"), (REVIEW_POINTS, "MEDIUM", "REVIEW"), (0, "LOW", "APPROVE")];
+    for (from, level, action) in &levels[usize::from(!declines)..] {
         writeln!(out, "\n[[level]]\nfrom = {from}\nlevel = \"{level}\"\naction = \"{action}\"")?;
     }
 
@@ -248,51 +265,23 @@ fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
 }
 
 /// Returns a made-up key as a TOML value.
-fn test_key(column: &Column, number: usize) -> String {
+fn test_key(column: &Column) -> &'static str {
     match column.column_type {
-        Type::BigInt => number.to_string(),
-        Type::Uuid => format!("\"00000000-0000-4000-8000-{number:012}\""),
+        Type::BigInt => "1",
+        Type::Uuid => "\"00000000-0000-4000-8000-000000000001\"",
         // A TOKEN column accepts digits.
-        _ if column.is_personal => format!("\"{number:016}\""),
-        _ => format!("\"test-{number}\""),
+        _ if column.is_personal => "\"0000000000000001\"",
+        _ => "\"test-1\"",
     }
 }
 
-fn write_case(out: &mut String, design: &Design, name: &str, scenario: &Scenario) -> fmt::Result {
-    writeln!(out, "\n[[case]]\nname = \"{name} matches only the last event\"\nevent = [")?;
-    let separators = design.roles.amount.and_then(|index| design.file.columns[index].separators());
-    for (number, amount) in (1..).zip(&scenario.amounts) {
-        let (day, second) = if scenario.is_burst { (1, number) } else { (number, 0) };
-        write!(out, "  {{ at = \"2026-03-{day:02} 10:00:{second:02}\", ")?;
-        if scenario.is_fraud && number > 1 {
-            write!(
-                out,
-                "labels.label.{} = {}, ",
-                test_key(&design.id, number - 1),
-                quoted(&design.roles.fraud[0])
-            )?;
-        }
+/// Writes a case with one event. `expectations` continues the event's table.
+fn write_case(out: &mut String, design: &Design, name: &str, expectations: &str) -> fmt::Result {
+    let keys = [&design.id].into_iter().chain(design.entities.iter().map(|(_, key)| key));
+    let keys = keys.map(|key| format!("{} = {}", key.name, test_key(key)));
+    let amount = design.amount.iter().map(|amount| format!("{} = 1", amount.name));
+    let body = Vec::from_iter(keys.chain(amount)).join(", ");
 
-        write!(out, "body = {{ {} = {}", design.id.name, test_key(&design.id, number))?;
-        for (index, (_, key)) in design.entities.iter().enumerate() {
-            let number = if scenario.entity == Some(index) { 1 } else { number };
-            write!(out, ", {} = {}", key.name, test_key(key, number))?;
-        }
-
-        let amount = match separators {
-            Some((_, point)) => quoted(&amount.to_string().replace('.', &point.to_string())),
-            None => amount.to_string(),
-        };
-        if let Some(column) = &design.amount {
-            write!(out, ", {} = {amount}", column.field())?;
-        }
-
-        match scenario.amounts.len() - number {
-            0 => writeln!(out, " }}, expect.rules = [\"{name}\"] }},")?,
-            1 => writeln!(out, " }}, expect.rules = [] }},")?,
-            _ => writeln!(out, " }} }},")?,
-        }
-    }
-
-    writeln!(out, "]")
+    writeln!(out, "\n[[case]]\nname = \"{name}\"")?;
+    writeln!(out, "event = [{{ at = \"2026-03-01 10:00:00\", body = {{ {body} }}{expectations} }}]")
 }

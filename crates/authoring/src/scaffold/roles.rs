@@ -2,35 +2,44 @@
 
 use super::{
     OptionStyle, PackOptions,
-    names::snake_case,
     profile::{FileProfile, MONEY, Profile, number},
 };
+use crate::names::snake_case;
 use anyhow::{Context, Result, bail, ensure};
+use tollgate_analysis::mapping::TIME_JOINER;
 use tollgate_schema::{
     duration, suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean,
 };
 
 // The words that indicate each role, most likely first.
-const EVENTS: &str = "transaction payment trans txn tx event charge transfer order request reference";
+const EVENTS: &str = "transaction payment trans txn tx event charge transfer order invoice request reference";
 const KEYS: &str = "id uuid key num number no nr ref reference fingerprint token hash name address";
 const TIMES: &str = "created datetime timestamp transaction trans tx purchase event time at ts date dt step";
 const COUNTERS: &str = "created datetime timestamp time at ts date dt epoch step";
 const OTHER_TIMES: &str = "birth dob signup opened expiry expires due updated refunded previous";
-const PAYERS: &str = "customer cust user account acct client payer sender buyer player member wallet orig \
-    card cc pan email iban";
+const PAYERS: &str = "entity customer cust user account acct client payer sender buyer player member wallet orig \
+    cardholder card cc pan email iban";
 const PAYEES: &str =
-    "terminal merchant payee recipient receiver beneficiary dest seller shop store device ip";
+    "terminal merchant payee counterparty recipient receiver beneficiary dest seller shop store device ip";
 const QUALIFIERS: &str = "from to source src origin destination credit bank tx";
 pub(super) const LABELS: &str = "is_fraud isfraud fraud fraudulent label chargeback cbk laundering class target \
     scenario disputed dispute";
+const MEASURES: &str = "balance score rate ratio percent lat latitude lon long lng longitude distance";
+const DEVICES: &str = "device ip";
+const RECEIVERS: &str = "to dest destination target";
+const REVIEWS_DEFAULT: u32 = 100;
+pub(super) const LABEL_DELAY_DEFAULT_US: i64 = 7 * MICROS_PER_DAY;
+
+/// The number of distinct values from which a column can be a key without being named like one.
+const KEY_VARIETY_MIN: usize = 100;
+
 const LABEL_TIMES: &str = "label labeled labelled known fraud chargeback reported dispute disputed";
 
 /// The index of the file column that has each role, and the settings for reading it.
 pub(super) struct Roles {
     pub(super) id: Option<usize>,
-    pub(super) time: usize,
-    /// The time of day, if `time` holds only dates.
-    pub(super) clock: Option<usize>,
+    /// The column of the event time, or those of its date followed by that of its time of day.
+    pub(super) time: Vec<usize>,
     pub(super) time_format: Option<String>,
     /// The unit of `time`, if it counts from an arbitrary start.
     pub(super) time_unit_us: Option<i64>,
@@ -43,8 +52,11 @@ pub(super) struct Roles {
     pub(super) label: Option<usize>,
     pub(super) fraud: Vec<String>,
     pub(super) label_time: Option<usize>,
-    pub(super) label_delay_us: i64,
+    /// The delay of the labels that have no time.
+    pub(super) label_delay_us: Option<i64>,
+    pub(super) reviews_per_day: u32,
     pub(super) style: OptionStyle,
+    pub(super) warnings: Vec<String>,
 }
 
 /// The columns of a file, and the indexes of those that already have a role.
@@ -99,6 +111,41 @@ impl Candidates<'_> {
         Some(index)
     }
 
+    /// Takes the columns that the `time` option names.
+    fn named_time(&mut self, option: Option<&String>) -> Result<Vec<usize>> {
+        let Some(option) = option else { return Ok(Vec::new()) };
+        let is_header = self.columns.iter().any(|column| column.header == *option);
+        let parts = option.splitn(if is_header { 1 } else { 4 }, TIME_JOINER);
+        parts.filter_map(|part| self.named("time", Some(&part.to_owned())).transpose()).collect()
+    }
+
+    /// Takes a column of timestamps, or the columns of a date and of a time of day.
+    fn guess_time(&mut self, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
+        let is_part = |name: &str, column: &Profile| column.name == name && column.is_mostly(column.numbers);
+        let has_parts =
+            ["year", "month", "day"].iter().all(|name| self.columns.iter().any(|it| is_part(name, it)));
+        let has_timestamps = self
+            .columns
+            .iter()
+            .any(|it| has_times(it) && time_rank(it).is_some() && !it.is_named(OTHER_TIMES));
+
+        let mut time = Vec::new();
+        if has_parts && !has_timestamps {
+            for name in ["year", "month", "day"] {
+                time.extend(self.guess(false, |column| is_part(name, column).then_some(())));
+            }
+        } else {
+            time.extend(self.guess(false, |column| Some((is_sparse(column), time_rank(column)?))));
+        }
+
+        let is_date = match time[..] {
+            [index] => self.columns[index].has_only_dates(),
+            _ => time.len() == 3,
+        };
+        time.extend(self.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(())));
+        time
+    }
+
     fn headers(&self) -> String {
         self.columns.iter().map(|column| column.header.as_str()).collect::<Vec<_>>().join(", ")
     }
@@ -110,7 +157,7 @@ impl Roles {
         let style = options.style;
         let mut free = Candidates { columns, taken: Vec::new(), style };
         let id = free.named("id", options.id.as_ref())?;
-        let time = free.named("time", options.time.as_ref())?;
+        let mut time = free.named_time(options.time.as_ref())?;
         let amount = free.named("amount", options.amount.as_ref())?;
         let label = free.named("label", options.label.as_ref())?;
         let label_time = free.named("label_time", options.label_time.as_ref())?;
@@ -121,17 +168,18 @@ impl Roles {
         }
 
         let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
-        let time =
-            time.or(free.guess(time.is_some(), |column| Some((is_sparse(column), time_rank(column)?))));
-        let time = time.with_context(|| {
-            format!(
-                "cannot find the event time; {} with one of these headers: {}",
-                style.instruction("time"),
-                free.headers()
-            )
-        })?;
-        let is_date = columns[time].bytes_max == 10 && columns[time].value_type() == Type::Timestamp;
-        let clock = free.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(()));
+        if time.is_empty() {
+            time = free.guess_time(is_sparse);
+        } else if let [index] = time[..] {
+            let is_date = columns[index].has_only_dates();
+            time.extend(free.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(())));
+        }
+        ensure!(
+            !time.is_empty(),
+            "cannot find the event time; {} with one of these headers: {}",
+            style.instruction("time"),
+            free.headers()
+        );
 
         let label = label.or(free.guess(options.label.is_some(), |column| {
             let rank = column.rank(LABELS)?;
@@ -139,21 +187,36 @@ impl Roles {
                 column.categories().is_some_and(|all| options.fraud.iter().any(|label| all.contains(label)));
             (has_values || fraud_values(column).is_some()).then_some((rank, column.name.len()))
         }));
-        let has_timing = options.label_time.is_some() || options.label_delay.is_some();
-        ensure!(
-            label.is_some() || !has_timing && options.fraud.is_empty(),
+        let missing_label = format!(
             "cannot find the labels; {} with one of these headers: {}",
             style.instruction("label"),
             free.headers()
         );
-        let label_time = label_time.or(free.guess(has_timing || label.is_none(), |column| {
-            let rank = column.rank(LABEL_TIMES)?;
-            (has_times(column) && !column.is_named(OTHER_TIMES) && !column.is_named(KEYS)).then_some(rank)
-        }));
+        ensure!(label.is_some() || options.label_time.is_none() && options.fraud.is_empty(), missing_label);
+
+        let mut warnings = Vec::new();
+        if label.is_none() && options.label.is_none() {
+            warnings.push(format!(
+                "the file seems to have no labels, so the rules only flag outliers; if it has any, {}",
+                style.instruction("label")
+            ));
+        }
+
+        let label_time =
+            label_time.or(free.guess(options.label_time.is_some() || label.is_none(), |column| {
+                let rank = column.rank(LABEL_TIMES)?;
+                (has_times(column) && !column.is_named(OTHER_TIMES) && !column.is_named(KEYS)).then_some(rank)
+            }));
 
         let amount = amount.or(free.guess(options.amount.is_some(), |column| {
             let rank = column.rank(MONEY)?;
             has_amounts(column).then(|| (is_sparse(column), rank, column.name.len()))
+        }));
+
+        // Without a telling name, an amount is a number with cents.
+        let amount = amount.or(free.guess(options.amount.is_some() || amount.is_some(), |column| {
+            let has_cents = column.value_type() == Type::Decimal && column.fraction_digits_max == 2;
+            (has_cents && !is_sparse(column) && !column.is_named(MEASURES)).then_some(column.has_negative)
         }));
         let id = id.or(free.guess(options.id.is_some(), |column| {
             let rank = column.rank(&format!("{EVENTS} id uuid"))?;
@@ -194,16 +257,16 @@ impl Roles {
             );
         }
 
+        // The year, month and day need no format.
+        let first_time = Some(&columns[time[0]]).filter(|_| time.len() < 3);
+        let unit_us = duration_us(&style.name("time_unit"), options.time_unit.as_deref())?;
+        let delay_us = duration_us(&style.name("label_delay"), options.label_delay.as_deref())?;
+
         Ok(Roles {
             id,
             time,
-            clock,
-            time_format: time_format(&columns[time], style)?,
-            time_unit_us: time_unit_us(
-                &columns[time],
-                duration_us(&style.name("time_unit"), options.time_unit.as_deref())?,
-                style,
-            )?,
+            time_format: first_time.map_or(Ok(None), |column| time_format(column, style))?,
+            time_unit_us: first_time.map_or(Ok(None), |column| time_unit_us(column, unit_us, style))?,
             entities,
             amount,
             currency: currency(options, currency_column)?.filter(|_| amount.is_some()),
@@ -214,31 +277,50 @@ impl Roles {
             label,
             fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud, style))?,
             label_time,
-            label_delay_us: duration_us(&style.name("label_delay"), options.label_delay.as_deref())?
-                .unwrap_or(7 * MICROS_PER_DAY),
+            label_delay_us: label.and(delay_us.or(label_time.is_none().then_some(LABEL_DELAY_DEFAULT_US))),
+            reviews_per_day: options.reviews_per_day.unwrap_or(REVIEWS_DEFAULT),
             style,
+            warnings,
         })
+    }
+
+    /// Returns whether the import computes the event time, so that its columns are not stored as they are.
+    pub(super) fn has_derived_time(&self) -> bool {
+        self.time.len() > 1 || self.time_unit_us.is_some()
     }
 }
 
-/// Guesses a payer, a payee and a device, or else a column of card numbers or any repeating ID.
+/// Guesses a payer, a payee and a device. Names take precedence, and values decide if none is telling.
 fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
-    let mut entities = Vec::new();
-    for words in [PAYERS, PAYEES, "device"] {
-        entities.extend(free.guess(false, |column| {
-            if !is_key(column, &format!("{PAYERS} {PAYEES}")) {
-                return None;
-            }
-            let key_rank = column.rank("fingerprint id").unwrap_or(usize::MAX);
-            Some((is_sparse(column), column.is_named(PAYEES), column.rank(words)?, key_rank))
-        }));
-    }
+    let subjects = format!("{PAYERS} {PAYEES}");
+    let by_name = |column: &Profile, words: &str| {
+        // Many people share a name, but `nameOrig` with many values is a key.
+        let is_name = column.is_named("name") && column.is_named(PAYERS) && column.categories().is_some();
+        let key_rank = column.rank("fingerprint id").unwrap_or(usize::MAX);
+        let is_payee = column.is_named(PAYEES) || column.is_named(RECEIVERS);
+        let rank = (is_sparse(column), is_payee, column.is_named("name"), column.rank(words)?, key_rank);
+        (is_key(column, &subjects) && !is_name).then_some(rank)
+    };
 
+    let mut entities = Vec::from_iter(free.guess(false, |column| by_name(column, PAYERS)));
+    let payer = entities.first().map(|index| free.columns[*index].name.clone());
+    let payee = free.guess(false, |column| by_name(column, PAYEES).filter(|_| !column.is_named(DEVICES)));
+
+    // In a transfer, the payee is like the payer: `Account.1` or `to_account`.
+    entities.extend(payee.or(free.guess(payee.is_some(), |column| {
+        let is_repeated = column.name.strip_suffix("_1") == payer.as_deref() && payer.is_some();
+        by_name(column, PAYERS).filter(|_| is_repeated || column.is_named(RECEIVERS))
+    })));
+    entities.extend(free.guess(entities.len() > 1, |column| by_name(column, DEVICES)));
+    entities.extend(free.guess(false, |column| by_name(column, "device")));
     entities.extend(free.guess(!entities.is_empty(), |column| column.holds_card_numbers().then_some(())));
 
     let is_found = !entities.is_empty();
     entities.extend(free.guess(is_found, |column| {
-        if column.is_unique() || is_sparse(column) { None } else { column.rank("id") }
+        let is_code = column.variety() >= KEY_VARIETY_MIN && column.looks_like_codes();
+        let repeats = !column.is_unique() && !is_sparse(column);
+        let rank = (!column.is_named("id"), std::cmp::Reverse(column.variety()));
+        (repeats && (is_code || column.is_named("id"))).then_some(rank)
     }));
     entities
 }
@@ -272,7 +354,7 @@ fn has_times(column: &Profile) -> bool {
 }
 
 fn has_amounts(column: &Profile) -> bool {
-    column.is_mostly(column.numbers) || column.separators().is_some()
+    column.is_mostly(column.numbers)
 }
 
 /// Returns whether a column identifies one of `subjects`, as `card_id` does and `card_type` does not.
@@ -288,7 +370,7 @@ fn time_rank(column: &Profile) -> Option<impl Ord + use<>> {
     let is_numeric = column.is_mostly(column.numbers);
     let is_time = if is_numeric { column.is_named(COUNTERS) } else { column.has_dates() };
     let is_other = column.is_named(OTHER_TIMES) || column.is_named(LABEL_TIMES);
-    let is_date_only = column.has_dates() && column.bytes_max <= 10;
+    let is_date_only = column.has_only_dates();
     is_time.then(|| (is_other, !has_times(column), is_date_only, column.rank(TIMES).unwrap_or(usize::MAX)))
 }
 

@@ -4,6 +4,7 @@
 use super::{columns::SEPARATORS, parquet::is_parquet, progress::Progress, read_first_line};
 use crate::{
     csv_reader::{self, Record, Records},
+    encoding::{TextEncoding, Utf8Reader},
     source::Source,
 };
 use anyhow::{Context, Result, bail};
@@ -41,7 +42,8 @@ pub struct DataFile {
 }
 
 impl DataFile {
-    pub fn open(path: &Path) -> Result<DataFile> {
+    /// Opens a file. Without `encoding`, that of a CSV file is detected.
+    pub fn open(path: &Path, encoding: Option<TextEncoding>) -> Result<DataFile> {
         let name = path.display();
         let current = Record::default();
         if is_parquet(path) {
@@ -57,7 +59,9 @@ impl DataFile {
         let source = Source::open(path)?;
         let read_bytes = source.read_bytes.clone();
         let total_bytes = source.total_bytes;
-        let (first_line, rest) = read_first_line(source.skip_lines(0)?).with_context(|| name.to_string())?;
+        let text = Utf8Reader::new(source.skip_lines(0)?, encoding).with_context(|| name.to_string())?;
+        let text = io::BufReader::with_capacity(64 << 10, text);
+        let (first_line, rest) = read_first_line(text).with_context(|| name.to_string())?;
 
         let separators = SEPARATORS.iter().rev().map(|(separator, _)| *separator);
         let separator =

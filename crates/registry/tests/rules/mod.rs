@@ -3,6 +3,7 @@
 
 mod budget;
 mod cases;
+mod control_group;
 mod copies;
 mod disk_reads;
 mod edge_cases;

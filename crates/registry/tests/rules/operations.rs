@@ -283,7 +283,16 @@ fn backtest_matches_a_live_run_of_the_candidate() {
         new.simulate(seed, 0..500, false);
 
         let result = old.backtest(Some(&candidate), 0);
-        assert_eq!(result["after"], new.report()["all"]);
+
+        // The outcomes that are unknown depend on what actually happened, so only the matches must agree.
+        let matches = |performance: &Json| {
+            let rules = performance["rules"].as_array().unwrap().iter().chain([&performance["declined"]]);
+            let outcomes = performance["outcomes"].as_array().unwrap().iter();
+            let totals =
+                rules.chain(outcomes).map(|it| json!([it["rule"], it["hits"], it["decisions"], it["money"]]));
+            Vec::from_iter(totals)
+        };
+        assert_eq!(matches(&result["after"]), matches(&new.report()["all"]));
 
         let [before, after] = [old, new].map(|harness| harness.0.table("spends").column::<String>("action"));
         let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();

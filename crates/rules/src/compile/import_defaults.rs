@@ -1,7 +1,7 @@
 //! Compiles the `[import]` section.
 
 use super::{PolicyCompiler, definition::Members};
-use crate::model::{EventTable, ImportDefaults};
+use crate::model::{EventTable, ImportDefaults, NumberFormat};
 use serde::Deserialize;
 use tollgate_schema::{duration, suggest::did_you_mean};
 use toml::Spanned;
@@ -13,6 +13,9 @@ pub(crate) struct ImportDefinition {
     label_time: Option<String>,
     label_delay: Option<Spanned<String>>,
     time_format: Option<String>,
+    time_unit: Option<Spanned<String>>,
+    number_format: Option<NumberFormat>,
+    nulls: Option<Vec<String>>,
     #[serde(default)]
     columns: Members<Spanned<String>>,
 }
@@ -32,10 +35,10 @@ impl PolicyCompiler<'_> {
             }
         }
 
-        let label_delay_us = import
-            .label_delay
-            .as_ref()
-            .and_then(|delay| self.report_at(delay.span().start, duration::parse_us(delay.get_ref())));
+        let [label_delay_us, time_unit_us] = [&import.label_delay, &import.time_unit].map(|text| {
+            let text = text.as_ref()?;
+            self.report_at(text.span().start, duration::parse_us(text.get_ref()))
+        });
         let columns = import.columns.0.iter().map(|(name, header)| (name.clone(), header.get_ref().clone()));
 
         ImportDefaults {
@@ -43,6 +46,9 @@ impl PolicyCompiler<'_> {
             label_time: import.label_time.clone(),
             label_delay_us,
             time_format: import.time_format.clone(),
+            time_unit_us,
+            number_format: import.number_format,
+            nulls: import.nulls.clone(),
             columns: columns.collect(),
         }
     }

@@ -45,7 +45,7 @@ pub(crate) use event_time::{TimeBounds, TimeMode, UNIT_HINT};
 pub use features::{ComputedOutput, Feature};
 pub(crate) use ids::push_hex;
 pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
-pub use import_defaults::ImportDefaults;
+pub use import_defaults::{ImportDefaults, NumberFormat};
 pub use input::{Conversion, Input, InputBounds, InvalidOnError, OnError, UnknownFields};
 pub use json_message::json_message;
 pub use logic::RuleLogic;

@@ -4,6 +4,7 @@
 //! canceled if the client disconnects or memory runs low.
 
 mod erasure;
+mod suggest;
 mod training;
 
 pub use erasure::{Erasure, ErasureResult};
@@ -342,7 +343,7 @@ impl Job {
         }
 
         let backtest = Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking };
-        let history = HistorySnapshot::new(&views, self.scratch());
+        let history = HistorySnapshot::new(&views, self.scratch()).taken_at(clock::wall_us());
         Ok(backtest.compare(&history, self, baseline, stores_changes)?)
     }
 
@@ -351,7 +352,7 @@ impl Job {
         let (mut views, registry) = self.snapshot()?;
         narrow(&mut views, pack, &[(registry.catalog(), registry.policies())]);
 
-        let history = HistorySnapshot::new(&views, self.scratch());
+        let history = HistorySnapshot::new(&views, self.scratch()).taken_at(clock::wall_us());
         Ok(report::run(&history, registry.policies(), pack, period, ranking, self)?)
     }
 

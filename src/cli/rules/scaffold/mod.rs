@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use super::{changes::Period, suggest};
 use crate::cli::{
     load::DataFile,
     options,
@@ -17,7 +18,12 @@ use std::{
     process::ExitCode,
 };
 use tollgate_authoring::scaffold::{self, FileProfile, Generated, PackOptions, Row, Source};
+use tollgate_cli_core::{
+    encoding::{self, TextEncoding},
+    offline::ProgressDisplay,
+};
 use tollgate_node::settings::packs;
+use tollgate_rules::model::{NumberFormat, iso};
 use tollgate_schema::types::Type;
 
 #[derive(Args)]
@@ -31,7 +37,7 @@ pub(super) struct Scaffold {
     /// Column with a unique event ID, or `none`
     #[arg(long, value_name = "COLUMN")]
     id: Option<String>,
-    /// Column with the event time
+    /// Column with the event time, or several, such as `Date + Time`
     #[arg(long, value_name = "COLUMN")]
     time: Option<String>,
     /// Format of the timestamps, such as `%m/%d/%Y %H:%M`
@@ -40,6 +46,12 @@ pub(super) struct Scaffold {
     /// Unit of a time column that counts from an arbitrary start, such as 1h
     #[arg(long, value_name = "DURATION", conflicts_with = "time_format")]
     time_unit: Option<String>,
+    /// Notation of numbers: `1234.5`, `1,234.5` or `1.234,5`
+    #[arg(long, value_name = "FORMAT")]
+    number_format: Option<NumberFormat>,
+    /// Encoding of a CSV file, such as shift_jis [default: UTF-8, UTF-16 or Windows-1252, as detected]
+    #[arg(long, value_name = "NAME", value_parser = encoding::parse)]
+    encoding: Option<TextEncoding>,
     /// Column that identifies a customer, card or other entity (repeatable); the first partitions the table
     #[arg(long, value_name = "COLUMN")]
     entity: Vec<String>,
@@ -61,17 +73,23 @@ pub(super) struct Scaffold {
     /// Label that means fraud (repeatable)
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     fraud: Vec<String>,
-    /// Time from an event until its label became known; 7d if the file has no label times
-    #[arg(long, value_name = "DURATION", conflicts_with = "label_time")]
+    /// Time from an event until its label became known, unless the row has a label time [default: 7d]
+    #[arg(long, value_name = "DURATION")]
     label_delay: Option<String>,
-    /// Column with the time at which the label became known
+    /// Column with the time at which the label became known, or `none`
     #[arg(long, value_name = "COLUMN")]
     label_time: Option<String>,
+    /// Number of reviews per day that the rules may cause [default: 100]
+    #[arg(long, value_name = "N")]
+    reviews_per_day: Option<u32>,
+    #[command(flatten)]
+    period: Period,
 }
 
 /// A file that is reopened for each scan.
 struct FileSource<'a> {
     path: &'a Path,
+    encoding: Option<TextEncoding>,
     header: DataFile,
 }
 
@@ -85,7 +103,7 @@ impl Source for FileSource<'_> {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
-        DataFile::open(self.path)?.scan(visit)
+        DataFile::open(self.path, self.encoding)?.scan(visit)
     }
 }
 
@@ -100,7 +118,7 @@ fn shell_quoted(path: &Path) -> String {
 
 impl Scaffold {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Generated { pack, options, rows, warnings } = self.generate()?;
+        let Generated { pack, options, rows, suggestions, warnings } = self.generate()?;
         let directory = self.directory.display();
         let file = self.from.display();
         fs::create_dir_all(&self.directory).with_context(|| format!("cannot create {directory}"))?;
@@ -118,6 +136,7 @@ impl Scaffold {
 
         let rows = counted(grouped(rows), "row");
         print_line(&format!("Created {directory} from {rows} of {file}.\n\n{}", grid.render().trim_end()))?;
+        print_line(&format!("\n{}", suggest::text(&suggestions).trim_end()))?;
         for warning in &warnings {
             print_warning(warning);
         }
@@ -125,10 +144,17 @@ impl Scaffold {
         let program = program();
         let name = &pack.name;
         let directory = shell_quoted(&self.directory);
-        let file = shell_quoted(&self.from);
+        let encoding = self.encoding.map(|encoding| format!(" --encoding {}", encoding.name()));
+        let file = shell_quoted(&self.from) + &encoding.unwrap_or_default();
+
+        // A backtest of the events that the rules were learned from would look too good.
+        let is_learned = suggestions.rules.iter().any(|rule| rule.validation.is_some());
+        let validated = suggestions.validation.map(|later| later.from);
+        let later = self.period.until.map(|until| iso(until.0)).or(validated).filter(|_| is_learned);
+        let since = later.map(|time| format!(" --since {time:.19}Z")).unwrap_or_default();
         print_line(&format!(
             "\nIf a guess is wrong, delete the directory and pass that option. Next steps:\n  \
-             {program} rules backtest {directory} --events {file}\n  \
+             {program} rules backtest {directory} --events {file}{since}\n  \
              {program} rules deploy {directory}\n  \
              {program} rules import {name}.events {file}"
         ))?;
@@ -148,9 +174,18 @@ impl Scaffold {
         );
         ensure!(self.from.is_file(), "{} is not a file; specify a CSV or Parquet file", self.from.display());
 
-        let source = FileSource { path: &self.from, header: DataFile::open(&self.from)? };
-        let profile = FileProfile::read(&source, self.time_format.as_deref())?;
-        scaffold::generate(&name, &source, profile, &self.options())
+        let header = DataFile::open(&self.from, self.encoding)?;
+        let source = FileSource { path: &self.from, encoding: self.encoding, header };
+        let options = self.options();
+        let profile = FileProfile::read(&source, &options)?;
+        scaffold::generate(
+            &name,
+            &source,
+            profile,
+            &options,
+            &self.period.range(),
+            &mut ProgressDisplay::default(),
+        )
     }
 
     fn options(&self) -> PackOptions {
@@ -164,6 +199,7 @@ impl Scaffold {
             time: column(&self.time),
             time_format: self.time_format.clone(),
             time_unit: self.time_unit.clone(),
+            number_format: self.number_format,
             entities: (!self.entity.is_empty()).then(|| entities.collect()),
             amount: column(&self.amount),
             currency: self.currency.clone(),
@@ -173,6 +209,7 @@ impl Scaffold {
             fraud: self.fraud.clone(),
             label_delay: self.label_delay.clone(),
             label_time: column(&self.label_time),
+            reviews_per_day: self.reviews_per_day,
             style: scaffold::OptionStyle::CommandLine,
         }
     }
@@ -184,6 +221,11 @@ impl Scaffold {
             ("time", chosen.time, self.time.is_some()),
             ("time-format", chosen.time_format, self.time_format.is_some()),
             ("time-unit", chosen.time_unit, self.time_unit.is_some()),
+            (
+                "number-format",
+                chosen.number_format.map(|format| format.to_string()),
+                self.number_format.is_some(),
+            ),
         ];
 
         all.extend(
@@ -197,6 +239,11 @@ impl Scaffold {
             ("fraud", (!chosen.fraud.is_empty()).then(|| chosen.fraud.join(", ")), !self.fraud.is_empty()),
             ("label-time", chosen.label_time, self.label_time.is_some()),
             ("label-delay", chosen.label_delay, self.label_delay.is_some()),
+            (
+                "reviews-per-day",
+                chosen.reviews_per_day.map(|it| it.to_string()),
+                self.reviews_per_day.is_some(),
+            ),
         ]);
 
         let shown = |value: String| if value.is_empty() { "none".to_owned() } else { value };

@@ -37,13 +37,14 @@ impl Job {
 
         let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
         let fields: Vec<_> =
-            set.columns.iter().map(|&(name, column_type)| Field::new(name, column_type)).collect();
+            set.columns.iter().map(|(name, column_type)| Field::new(name, *column_type)).collect();
         let mut writer = DatasetWriter::new(&fields, out)?;
         let mut group = RowGroup::new(&fields);
 
         let export =
             HistoryExport { set, active: registry.policies(), catalog, period, now_us: clock::wall_us() };
-        let warnings = export.run(&HistorySnapshot::new(&views, self.scratch()), self, &mut |row| {
+        let history = HistorySnapshot::new(&views, self.scratch()).taken_at(export.now_us);
+        let warnings = export.run(&history, self, &mut |row| {
             writer.push(&mut group, row).map_err(|error| Abort::user(error.to_string()))
         })?;
 

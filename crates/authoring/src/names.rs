@@ -20,7 +20,7 @@ const SQL_KEYWORDS: &str = "\
 const NAME_BYTES_MAX: usize = 48;
 
 /// Converts a header such as `Card ID` or `cardID` to `card_id`.
-pub(super) fn snake_case(header: &str) -> String {
+pub(crate) fn snake_case(header: &str) -> String {
     let characters = Vec::from_iter(header.nfkd().filter(|character| !is_combining_mark(*character)));
     let mut spaced = String::new();
     for (index, character) in characters.iter().enumerate() {
@@ -38,11 +38,17 @@ pub(super) fn snake_case(header: &str) -> String {
 
 /// The names that a policy already uses.
 #[derive(Clone, Default)]
-pub(super) struct Names(BTreeSet<String>);
+pub(crate) struct Names(BTreeSet<String>);
+
+impl<S: Into<String>> FromIterator<S> for Names {
+    fn from_iter<I: IntoIterator<Item = S>>(names: I) -> Names {
+        Names(names.into_iter().map(Into::into).collect())
+    }
+}
 
 impl Names {
     /// Returns a name for the entity whose key is `column`: `card` for `card_id`, and `by_card` for `card`.
-    pub(super) fn add_entity(&mut self, column: &str) -> String {
+    pub(crate) fn add_entity(&mut self, column: &str) -> String {
         let stem =
             ["_id", "_uuid", "_number", "_fingerprint"].iter().find_map(|suffix| column.strip_suffix(suffix));
         // An entity's name never appears in SQL.
@@ -53,7 +59,7 @@ impl Names {
     }
 
     /// Returns `wanted`, with a prefix if it is reserved or invalid, and with a number if it is taken.
-    pub(super) fn add(&mut self, wanted: &str) -> String {
+    pub(crate) fn add(&mut self, wanted: &str) -> String {
         let mut reserved = RESERVED.split(' ').chain(SQL_KEYWORDS.split(' '));
         let is_valid = wanted.starts_with(char::is_alphabetic) && !reserved.any(|word| word == wanted);
         let base = if is_valid { wanted.to_owned() } else { format!("source_{wanted}") };
@@ -62,4 +68,20 @@ impl Names {
         let mut candidates = [base.clone()].into_iter().chain(numbered);
         candidates.find(|name| self.0.insert(name.clone())).expect("the candidates are unlimited")
     }
+}
+
+/// Returns the position of the first of the space-separated `words` that occurs in a name in snake case.
+pub(crate) fn rank(name: &str, words: &str) -> Option<usize> {
+    let name = format!("_{}_", name.trim_end_matches(char::is_numeric));
+    words.split(' ').position(|word| ["", "id"].iter().any(|id| name.contains(&format!("_{word}{id}_"))))
+}
+
+/// Returns a string literal that is valid in both TOML and CEL.
+pub(crate) fn quoted(text: &str) -> String {
+    // Escaping apostrophes allows the literal within an expression in single quotes.
+    serde_json::Value::from(text).to_string().replace('\'', "\\u0027").replace('\x7f', "\\u007f")
+}
+
+pub(crate) fn quoted_list(texts: &[String]) -> String {
+    format!("[{}]", Vec::from_iter(texts.iter().map(|text| quoted(text))).join(", "))
 }
