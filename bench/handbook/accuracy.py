@@ -50,7 +50,8 @@ def run(arguments, pack):
     shutil.copytree(HERE / arguments.pack, pack)
     shutil.copy(HERE / "baseline/schema.sql", pack)
     training = export(0)
-    model = xgboost.XGBClassifier(**PARAMETERS).fit(training.X, training.y)
+    model = xgboost.XGBClassifier(**PARAMETERS)
+    model.fit(training.X, training.y, sample_weight=training.sample_weight)
     tollgate.save_model(model, pack / "fraud.json", training.X)
     policy = pack / "payments.toml"
     text = policy.read_text().replace("[features]", "[features]" + COMPROMISED.format(start=arguments.start))
@@ -58,7 +59,7 @@ def run(arguments, pack):
 
     html = ["--html", arguments.html] if arguments.html else []
     [score] = rules("backtest", 2, "--exclude", "compromised", *html)["policies"][0]["scores"]
-    test = export(2).frame.query("not compromised")
+    test = export(2).frame.query("not compromised and sample_weight > 0").astype({"is_fraud": bool})
     error = abs(model.predict_proba(test[training.features].astype(float))[:, 1] - test.fraud).max()
     print(f"{score['events']:,} test events, {score['frauds']} frauds; scores within {error:.1e} of XGBoost")
     for name, reference in [

@@ -3,20 +3,23 @@
 Run them with `cargo xtask compat python_package`.
 """
 
+import importlib.util
 import os
 import pickle
 import signal
 import socket
+import tempfile
 import threading
 import unittest
 from datetime import datetime, timezone
 from decimal import Decimal
+from pathlib import Path
 
 import numpy
 import pandas
 import urllib3
 
-from tollgate import Client, Label, RequestError, UnavailableError
+from tollgate import Client, Label, RequestError, UnavailableError, save_model
 
 URLS = os.environ["TOLLGATE_TEST_URLS"].split()
 """The nodes, starting with the leader."""
@@ -120,6 +123,45 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(self.client.query("SELECT CAST(? AS bytea)", [b"\xff"]).iat[0, 0], b"\xff")
         self.client.decide("/pay", later.iloc[0])
         self.assertEqual(self.client.explain(5)["action"], "BLOCK")
+
+    def test_import_options_and_unknown_outcomes(self):
+        events = pandas.DataFrame(
+            {
+                "refund_id": [1, 2, 3, 4],
+                "customer_id": 7,
+                "Date": ["01/02/2026", "01/03/2026", "01/04/2026", "01/05/2026"],
+                "Time": "10:30",
+                "amount": ["1.234,50", "2,00", "3,00", "4,00"],
+                "action": ["PASS", "PASS", "BLOCK", "BLOCK"],
+                "label": ["fraud", "?", "?", "genuine"],
+            }
+        )
+        options = {"time_format": "%m/%d/%Y", "number_format": "1.234,5", "nulls": ["?"]}
+        self.client.import_events(
+            "shop.refunds", events, label_delay="1d", columns={"at": "Date + Time"}, **options
+        )
+
+        training = self.client.training_set("shop.refunds")
+        self.assertEqual(training.frame["at"][0], datetime(2026, 1, 2, 10, 30, tzinfo=timezone.utc))
+        self.assertEqual(list(training.frame["is_fraud"].isna()), [False, False, True, False])
+        self.assertEqual(list(training.X["refunded"]), [1234.5, 2, 4])
+        self.assertEqual(list(training.y), [1, 0, 0])
+        self.assertEqual(list(training.sample_weight), [1, 1, 1])
+
+
+class SaveModelTest(unittest.TestCase):
+    @unittest.skipUnless(importlib.util.find_spec("lightgbm"), "LightGBM is not installed")
+    def test_a_lightgbm_booster_is_saved_with_its_scores(self):
+        import lightgbm
+
+        X = pandas.DataFrame({"amount": numpy.arange(100.0)})
+        booster = lightgbm.train({"objective": "binary", "verbose": -1}, lightgbm.Dataset(X, X.amount > 70))
+        with tempfile.TemporaryDirectory() as directory:
+            save_model(booster, Path(directory, "fraud.txt"), X)
+            saved = lightgbm.Booster(model_file=Path(directory, "fraud.txt"))
+            samples = pandas.read_csv(Path(directory, "fraud.samples.csv"))
+
+        numpy.testing.assert_allclose(samples["score"], saved.predict(samples[["amount"]]))
 
 
 if __name__ == "__main__":

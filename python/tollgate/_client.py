@@ -207,9 +207,26 @@ class Client:
         label_column: str | None = None,
         label_time: str | None = None,
         label_delay: str | None = None,
+        time_format: str | None = None,
+        time_unit: str | None = None,
+        number_format: str | None = None,
+        nulls: Sequence[str] | None = None,
+        columns: Mapping[str, str] | None = None,
     ) -> ImportResult:
-        """Imports past events like `tollgate rules import`. After a failure, you can repeat the call."""
-        options = {"label_column": label_column, "label_time": label_time, "label_delay": label_delay}
+        """Imports past events like `tollgate rules import`. After a failure, you can repeat the call.
+
+        The options override the keys of the policy's `[import]` section.
+        """
+        options = {
+            "label_column": label_column,
+            "label_time": label_time,
+            "label_delay": label_delay,
+            "time_format": time_format,
+            "time_unit": time_unit,
+            "number_format": number_format,
+            "nulls": nulls,
+            "map": columns or {},
+        }
         counts = dict.fromkeys(["imported", "adopted", "duplicates", "expired", "labeled"], 0)
         request = {"columns": [str(name) for name in events.columns], "rows": [], **options}
         event_columns = self._post_batch(policy, "import", request)["event_columns"]

@@ -22,22 +22,35 @@ _SAMPLE_VALUES_MAX = 5000
 
 @dataclass(frozen=True)
 class TrainingSet:
-    """Point-in-time features and labels, with one row per event."""
+    """Point-in-time features and labels, with one row per event.
+
+    `X`, `y` and `sample_weight` leave out the events whose outcome is unknown, such as declined ones.
+    """
 
     frame: pandas.DataFrame
+    """All events, with all of their columns."""
     features: list[str]
     """The names of the feature columns, in the policy's order."""
 
     @property
     def X(self) -> pandas.DataFrame:
         """The features as model inputs: strings as categories, and everything else as floats."""
-        features = self.frame[self.features]
+        features = self._known[self.features]
         return features.astype({name: _input_type(features[name]) for name in self.features})
 
     @property
     def y(self) -> pandas.Series[int]:
-        """1 for events that are labeled as fraud, and 0 for all others."""
-        return self.frame["is_fraud"].astype(int)
+        """1 for events that are labeled as fraud, and 0 for genuine ones."""
+        return self._known["is_fraud"].astype(int)
+
+    @property
+    def sample_weight(self) -> pandas.Series[float]:
+        """The number of events that each row represents, which is above 1 in a control group."""
+        return self._known["sample_weight"]
+
+    @property
+    def _known(self) -> pandas.DataFrame:
+        return self.frame[self.frame["sample_weight"] > 0]
 
 
 def _input_type(column: pandas.Series[Any]) -> str:
@@ -68,21 +81,21 @@ def save_model(model: Any, path: str | Path, X: pandas.DataFrame) -> None:
 
     Tollgate scores the samples on deployment and rejects the model if its scores differ from the library's.
     `path` must end in `.json` or `.ubj` for XGBoost, `.txt` for LightGBM, and `.onnx` for CatBoost and
-    scikit-learn. The model must have the scikit-learn interface.
+    scikit-learn. The model must be a `lightgbm.Booster` or have the scikit-learn interface.
     """
     model = getattr(model, "best_estimator_", model)
     path, library = Path(path), type(model).__module__.partition(".")[0]
     suffixes = {"xgboost": [".json", ".ubj"], "lightgbm": [".txt"]}.get(library, [".onnx"])
     if path.suffix not in suffixes:
         raise ValueError(f"cannot save a {library} model as {path}; use {' or '.join(suffixes)}")
-    if not hasattr(model, "fit"):
+    if not hasattr(model, "fit") and library != "lightgbm":
         raise TypeError(f"expected an estimator such as XGBClassifier, but got {type(model).__name__}")
     samples = _samples(X)
     scores = _scores(model, samples)
     if library == "xgboost":
         model.save_model(path)
     elif library == "lightgbm":
-        model.booster_.save_model(path)
+        getattr(model, "booster_", model).save_model(path)
     elif library == "catboost":
         model.save_model(str(path), format="onnx")
     else:
@@ -101,7 +114,10 @@ def _samples(X: pandas.DataFrame) -> pandas.DataFrame:
 
 def _scores(model: Any, X: pandas.DataFrame) -> Any:
     if not hasattr(model, "predict_proba"):
-        return getattr(model, "decision_function", model.predict)(X)
+        scores = getattr(model, "decision_function", model.predict)(X)
+        if scores.ndim > 1 and scores.shape[1] > 1:
+            raise ValueError(f"the model has {scores.shape[1]} outputs; train it with the labels 0 and 1")
+        return scores
     probabilities = model.predict_proba(X)
     if probabilities.shape[1] != 2:
         raise ValueError(f"the model has {probabilities.shape[1]} classes; train it with the labels 0 and 1")

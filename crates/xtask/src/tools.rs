@@ -56,8 +56,8 @@ const PYARROW: [&str; 7] = [
 
 /// The build backend, type checker and dependencies of `python/` and its guide. They share pyarrow's
 /// environment.
-const PYTHON_PACKAGE: [&str; 5] =
-    ["flit_core", "mypy==2.5.0", "scikit-learn==1.9.1", "urllib3", "xgboost-cpu==3.2.0"];
+const PYTHON_PACKAGE: [&str; 6] =
+    ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.9.1", "urllib3", "xgboost-cpu==3.2.0"];
 
 /// The OpenAPI client generator and validator for `tests/openapi`.
 const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-validator==0.9.0"];
