@@ -135,6 +135,28 @@ const checks = {
     await close();
   },
 
+  async "imported events do not dilute the rates"() {
+    const row = (action, outcome, count, fraud) => ({
+      ...{ start: new Date().toISOString(), pack: "shop", policy: "checkout" },
+      ...{ action, outcome, count, fraud, labeled: fraud, amounts: [] },
+    });
+    const rows = [row("ALLOW", "accept", 80, 2), row("DENY", "reject", 20, 5), row("", "none", 900, 30)];
+    // Only the last part of the series has rows.
+    const respond = (route) => {
+      const params = new URL(route.request().url()).searchParams;
+      const isLast =
+        params.get("group_by") === "policy,action" && Date.parse(params.get("to")) > Date.now() - HOUR_MS;
+      return route.fulfill({ json: { rows: isLast ? rows : [], complete: true } });
+    };
+
+    const address = `${demo.base}/console/?policy=shop.checkout&from=-24h`;
+    const { page, close } = await open(address, intercepting(/decisions\/totals/, respond));
+    for (const name of ["Decisions 100 ", "Imported 900 ", "Decline rate 20% ", "Chargeback rate 2.5% "]) {
+      await page.getByRole("link", { name }).waitFor();
+    }
+    await close();
+  },
+
   async "incomplete totals and failures are reported"() {
     const json = { rows: [], complete: false, warnings: ["Older decisions are still being indexed."] };
     const partial = intercepting(/decisions\/totals/, (route) => route.fulfill({ json }));

@@ -6,7 +6,7 @@ const fs = require("node:fs");
 const path = require("node:path");
 const support = require("./support");
 
-const { checkAccessibility, checkAppearance, choose, open, press, run, tollgate, until, write } = support;
+const { checkAppearance, choose, open, press, run, tollgate, until, write } = support;
 
 const WALLET = "/api/v1/packs/wallet";
 let server;
@@ -53,7 +53,7 @@ async function prepare() {
 
 async function saveRule(page, name) {
   await button(page, "Save to draft").click();
-  await row(page, new RegExp(`^${name} .* in draft`));
+  await row(page, new RegExp(`\\b${name}:? .* in draft`));
   await saved(page);
 }
 
@@ -68,15 +68,16 @@ const checks = {
     await shown(page, "tollgate rules label wallet.spends lines.csv --as chargeback --id-column payment");
     await press(page, button(page, "Upload"));
     await shown(page, "3 events labeled. 1 ID not found: nobody-1.");
-    await row(page, /^over_limit 3 \D*2,700\.00 2 \D*1,800\.00 .*66\.7%/);
+    await row(page, /^over_limit 3 \D*2,700\.00 2 \D*1,800\.00 2 0 1 100% \([\d.]+%–100%\) 66\.7% \(/);
+    await shown(page, "The outcome of 1 of 4 events is unknown: 1 declined");
     await link(page, "hal-1").waitFor();
-    await checkAccessibility(page);
+    await checkAppearance(page, "rule-performance");
     await press(page, link(page, "over_limit").first());
     assert.equal(await editor(page, "Condition").textContent(), "is_over_limit");
 
     await server.post(`${WALLET}/policies/spends/suppress`, { holder: "ida", rules: ["burst"], lasts: "1h" });
     await link(page, "Cancel").click();
-    await row(page, /^over_limit .* Active BLOCK 3 hits.* 75(\.0)?% .*66\.7% 2 fraud/);
+    await row(page, /^over_limit .* Active BLOCK 3 hits.* 75(\.0)?% .*2 of 2 labeled/);
     await row(page, /^burst .* Suppressed \(1\) /);
     await checkAppearance(page, "rules");
     await link(page, "3 hits of over_limit").click();
@@ -94,7 +95,13 @@ const checks = {
     await choose(page, page.getByLabel("Action"), "BLOCK");
     await shown(page, /^No errors/);
     assert.equal(await page.getByText(/\[\[rule]]|when =/).count(), 0);
+    await press(page, button(page, "Show past matches"));
+    await shown(page, /^1 hit \(25%\) in 4 events/);
+    await shown(page, "No hit changes a decision.");
+    await write(page, page.getByLabel("More than"), "0");
+    await row(page, /^hal-1 .* chargeback PASS → BLOCK/);
     await checkAppearance(page, "rule-form");
+    await write(page, page.getByLabel("More than"), "2");
     await saveRule(page, "device_velocity");
     await link(page, "Review and release").click();
     await button(page, "Deploy…").click();
@@ -130,11 +137,11 @@ const checks = {
       await saveRule(page, name);
     }
     await page.getByRole("switch", { name: "Enable no_location" }).click();
-    await row(page, /^no_location .* Disabled in draft/);
-    await link(page, "no_device").click();
+    await row(page, /^No location no_location: .* Disabled in draft/);
+    await link(page, "No device id").click();
     await button(page, "Delete…").click();
     await button(page, "Delete").click();
-    await row(page, /^no_device .* Deleted in draft/);
+    await row(page, /^No device id no_device: .* Deleted in draft/);
     await saved(page);
     const { files } = await server.get("/api/v1/packs/payments/drafts/default");
     await server.post("/api/v1/packs/payments", { files });
@@ -231,6 +238,38 @@ const checks = {
     await button(page, "Discard…").click();
     await button(page, "Discard").click();
     await shown(page, "No undeployed changes");
+    await close(["503"]);
+  },
+
+  async "suggested rules are added to the draft"() {
+    const columns = ["id", "at", "customer", "amount", "channel", "is_fraud"];
+    const start = Date.now() - 100 * 86_400_000;
+    const rows = Array.from({ length: 3000 }, (_, n) => {
+      const amount = 10 + ((n * 37) % 490);
+      const channel = ["web", "app", "phone"][n % 3];
+      const isFraud = channel === "phone" && amount > 400 && n % 7 > 0;
+      const at = new Date(start + n * 1_800_000).toISOString();
+      return [`e${n}`, at, `c${n % 211}`, `${amount}.50`, channel, isFraud ? "1" : "0"];
+    });
+    // These few rows yield only rules for outliers, which miss most of the fraud.
+    const { files } = await server.post("/api/v1/packs/orders/generate", {
+      columns,
+      rows: rows.slice(0, 200),
+    });
+    await server.post("/api/v1/packs/orders", { files });
+    await server.post("/api/v1/packs/orders/policies/events/import", { columns, rows });
+
+    const { page, close } = await openRules("/orders");
+    await press(page, link(page, "Suggest rules"));
+    await page.getByRole("table", { name: "Suggested rules" }).waitFor();
+    await row(page, /phone.* \d+(\.\d)?% \([\d.]+%–[\d.]+%\)$/);
+    await checkAppearance(page, "rule-suggestions");
+    await press(page, button(page, "Add to draft"));
+    await row(page, /phone.* New in draft/);
+    await saved(page);
+    const draft = await server.get("/api/v1/packs/orders/drafts/default");
+    assert.equal(draft.files["schema.sql"], files["schema.sql"]);
+    assert.match(draft.files["events.toml"], /when = .*phone/);
     await close(["503"]);
   },
 

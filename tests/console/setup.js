@@ -34,7 +34,7 @@ function bankExport() {
     const [amount, status] = [n === 7 ? "9.000,00" : "25,50", [7, 8].includes(n) ? "storno" : "ok"];
     return `${((n * 11) % 28) + 1}/03/2019 10:00;k${n % 60};${amount};"a ""b"";\r\nc";;${status}\r\n`;
   };
-  const lines = Array.from({ length: 120 }, (_, n) => line(n)).join("");
+  const lines = Array.from({ length: 400 }, (_, n) => line(n)).join("");
   return `\ufeffDatum;Kunde Nr.;Betrag (€);Notiz;Notiz;Status\r\n${lines}gestern;k1;1,00;;;ok\r\nSumme;1`;
 }
 
@@ -80,7 +80,7 @@ const checks = {
   async "a user's own file is backtested without a terminal"() {
     const { page, close } = await open(`${node.base}/console/setup`);
     await upload(page, "My Bank.csv", bankExport());
-    await row(page, /Datum Event time .* Betrag \(€\) Amount .* Notiz \(2\)/);
+    await row(page, /Datum Event time .* Betrag \(€\) Amount .* Notiz\.1/);
     await page.getByRole("checkbox", { name: "Kunde Nr." }).check();
     await field(page, "Currency").selectOption("EUR");
     await field(page, "Label").selectOption("Status");
@@ -89,14 +89,15 @@ const checks = {
     await page.getByText("schema.sql", { exact: true }).waitFor();
     await checkAppearance(page, "setup");
     await button(page, "Create pack and backtest").click();
-    await page.getByText("1 of 120 events would have been flagged").waitFor();
-    await row(page, /^Datum: invalid timestamp 'gestern'.* 242 1$/);
-    await row(page, "2 fields, 6 expected 243 1");
+    await page.getByText("1 of 400 events would have been flagged").waitFor();
+    await row(page, /^Datum: invalid timestamp 'gestern'.* 802 1$/);
+    await row(page, "2 fields, 6 expected 803 1");
     await row(page, "Fraud amount caught €9,000.00");
-    await row(page, /REVIEW .* k7 €9,000.00 40 large_amount storno/);
+    await row(page, /REVIEW .* k7 €9,000.00 \d+ high_betrag.* storno/);
+    await row(page, /^Precision 100% \([\d.]+%–100%\)$/);
     const curve = page.getByRole("region", { name: "Threshold curve" });
-    await curve.getByRole("slider", { name: "Threshold: 40" }).press("Home");
-    await curve.getByText(/^120 \(100/).waitFor();
+    await curve.getByRole("slider", { name: "Threshold:" }).press("Home");
+    await curve.getByText(/^400 \(100/).waitFor();
     await support.checkAccessibility(page);
     await support.saveScreenshot(page, "setup-backtest", true);
     for (const sample of [
@@ -112,8 +113,59 @@ const checks = {
     await button(page, "Use the name my_bank_2").waitFor();
     await button(page, "Import into my_bank.events").click();
     // The corrected row and the event from the code samples are new.
-    await page.getByText("1 of 122 events would have been flagged").waitFor();
+    await page.getByText("1 of 402 events would have been flagged").waitFor();
     await close(["503"]);
+  },
+
+  async "a Windows-1252 file with a split time is imported, and its history is charted"() {
+    const line = (n) => {
+      const date = new Date(Date.now() - (120 + (n % 30)) * 86_400_000).toISOString().slice(0, 10);
+      return `${date};10:${10 + (n % 50)}:00;a${n % 40};a${n % 17};1.${100 + n};Café\n`;
+    };
+    const lines = Array.from({ length: 200 }, (_, n) => line(n));
+    const text = `Date;Time;Account;Account;Amount;Shop\n${lines.join("")}`;
+    const { page, close } = await open(`${node.base}/console/setup`);
+    await upload(page, "transfers.csv", Buffer.from(text, "latin1"));
+    await row(page, /Date Event time Time Event time Account Entity Account\.1 /);
+    await page.getByRole("cell", { name: "Café" }).first().waitFor();
+    assert.equal(await field(page, "Time part 2").inputValue(), "Time");
+    await field(page, "Number format").selectOption("1.234,5");
+    await button(page, "Create pack and backtest").click();
+    await page.getByText(/of 200 events would have been flagged/).waitFor();
+    const { decisions } = await node.get("/api/v1/decisions?pack=transfers&limit=1");
+    assert(Number(decisions[0].amount) > 1000, decisions[0].amount);
+
+    await press(page, page.getByRole("link", { name: "View history in Overview" }));
+    await page.getByRole("link", { name: /^Imported 200/ }).waitFor();
+    assert.equal(await page.getByText("Decline rate").count(), 0);
+    await page.goto(`${node.base}/console/?policy=transfers.events`);
+    await page.getByRole("link", { name: /^Imported 200/ }).waitFor();
+    await checkAppearance(page, "overview-imported");
+    await page.goto(`${node.base}/console/decisions?policy=transfers.events&from=all`);
+    await page.getByText("Includes 200 imported events.").waitFor();
+    await close(["503"]);
+  },
+
+  async "the encoding is detected from a byte order mark or the first non-ASCII character"() {
+    const { page, close } = await open(`${node.base}/console/setup`);
+    const found = await page.evaluate(async () => {
+      const { readCsv } = await import("/console/pages/setup/csv-reader.js");
+      const lastField = async (...parts) => {
+        const all = [];
+        for await (const { rows } of readCsv(new File(parts, "file.csv"))) all.push(...rows.slice(-1));
+        return all.at(-1).fields[1];
+      };
+
+      // The reader's first chunk ends one byte after this text.
+      const ascii = `a,b\n${"1,2\n".repeat(2 ** 16 - 2)}33,`;
+      return [
+        await lastField(ascii, "€"),
+        await lastField(ascii, "caf", Uint8Array.of(0xe9)),
+        await lastField(Uint16Array.from("\ufeffa,b\n1,é", (character) => character.charCodeAt(0))),
+      ];
+    });
+    assert.deepEqual(found, ["€", "café", "é"]);
+    await close();
   },
 
   async "the import waits for the approval of a new pack"() {
@@ -130,9 +182,9 @@ const checks = {
     await approver.page.getByRole("button", { name: "Approve…" }).click();
     await approver.page.getByLabel("Your name").fill("bob");
     await button(approver.page, "Approve").click();
-    await page.getByText("1 of 2 events would have been flagged").waitFor();
+    await page.getByText("of 2 events would have been flagged").waitFor();
     await button(approver.page, "Edit tests").click();
-    await approver.page.getByText('large_amount matches only the last event"').waitFor();
+    await approver.page.getByText("[[case]]").first().waitFor();
     await approver.close();
     await close();
   },

@@ -1,13 +1,16 @@
 // A picker for the time ranges of lib/time-range.js.
 
-import { day, minute, weekday } from "../lib/format.js";
+import { date as fullDate, day, minute, weekday } from "../lib/format.js";
 import { Failure } from "../lib/http.js";
-import { resolveRange } from "../lib/time-range.js";
+import { UNITS_MS, resolveRange } from "../lib/time-range.js";
 import { html, useState } from "../vendor/preact.js";
 import { openDialog } from "./dialog.js";
 import { Segmented, TextField } from "./fields.js";
 
 const PRESETS = ["1h", "24h", "7d", "30d", "90d"];
+
+/** The age from which a bound is shown with its year. */
+const YEAR_SHOWN_FROM_MS = 300 * UNITS_MS.d;
 
 /** Converts a timestamp to the value of a `datetime-local` input. */
 function toLocal(timestamp) {
@@ -29,7 +32,8 @@ function singleDay({ from, to }) {
 }
 
 function describe(range) {
-  const [from, to] = [range.from, range.to].map((at) => at && `${day(at)}, ${minute(at)}`);
+  const dayOf = (at) => (Date.now() - new Date(at) > YEAR_SHOWN_FROM_MS ? fullDate(at) : day(at));
+  const [from, to] = [range.from, range.to].map((at) => at && `${dayOf(at)}, ${minute(at)}`);
   if (singleDay(range)) return weekday(range.from);
   if (from && to) return `${from} – ${to}`;
   return from ? `since ${from}` : to && `before ${to}`;

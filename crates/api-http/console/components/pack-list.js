@@ -5,6 +5,7 @@ import { useQuery } from "../lib/hooks.js";
 import { get } from "../lib/http.js";
 import { consoleUrl } from "../lib/links.js";
 import { readPacks, shortId } from "../lib/packs.js";
+import { decided, sum } from "../lib/totals.js";
 import { html } from "../vendor/preact.js";
 import { Async, Badge, Button, Card, Empty, PageHeader, Table } from "./index.js";
 
@@ -25,10 +26,10 @@ function Status({ pack: { pack, proposals, shadow, guards, drafts } }) {
 /** A page that lists the packs, and links each to its own page under `route`. */
 export function PackList({ route, title, subtitle }) {
   const packs = useQuery(readPacks, []);
-  const totals = useQuery(() => get("/api/v1/decisions/totals", { group_by: "policy" }), []).data;
+  const totals = useQuery(() => get("/api/v1/decisions/totals", { group_by: "policy,outcome" }), []).data;
   const decisions = ({ pack }) => {
     const rows = totals?.complete ? totals.rows.filter((row) => row.pack === pack) : [];
-    return rows.length > 0 ? count(rows.reduce((sum, row) => sum + row.count, 0)) : "–";
+    return rows.length > 0 ? count(sum(rows, decided)) : "–";
   };
   const href = ({ pack }) => consoleUrl([route, pack]);
   const version = ({ pack, version, ruleset }) =>

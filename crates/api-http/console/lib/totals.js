@@ -7,15 +7,20 @@ import { resolveRange } from "./time-range.js";
 
 export const MINUTE_MS = 60_000;
 export const DAY_MS = 86_400_000;
-const RETENTION_MS = 400 * DAY_MS;
+export const RETENTION_MS = 400 * DAY_MS;
 const STEPS_MS = [1, 5, 15, 60, 120, 300, 900, 3600, 10_800, 21_600].map((seconds) => seconds * 1000);
 const BUCKETS_MAX = 64;
 const DAY_BUCKETS_MAX = 120;
-const OUTCOMES = ["block", "reject", "review", "accept"];
+const OUTCOMES = ["block", "reject", "review", "accept", "none"];
 
 export const iso = (ms) => new Date(ms).toISOString();
 export const sum = (rows, value = (row) => row.count) => rows.reduce((total, row) => total + value(row), 0);
 export const share = (part, whole) => (whole > 0 ? part / whole : null);
+
+/** Returns whether a row counts events that were imported without one of the policy's actions. */
+export const isImported = (row) => row.outcome === "none";
+export const imported = (row) => (isImported(row) ? row.count : 0);
+export const decided = (row) => (isImported(row) ? 0 : row.count);
 export const declined = (row) => (isDecline(row.outcome) ? row.count : 0);
 export const reviewed = (row) => (row.outcome === "review" ? row.count : 0);
 
@@ -53,9 +58,9 @@ export class Buckets {
     return sums;
   }
 
-  /** Returns `value` as a share of each bucket's decisions, or null for an empty bucket. */
+  /** Returns `value` as a share of each bucket's decisions, or null if it has none. */
   rates(rows, value) {
-    const counts = this.sums(rows);
+    const counts = this.sums(rows, decided);
     return this.sums(rows, value).map((part, index) => share(part, counts[index]));
   }
 
@@ -102,13 +107,14 @@ export async function readSeries({ from, to, step, starts }, params) {
   };
 }
 
-/** Returns one bar series per action, strictest first. */
+/** Returns one bar series per action, strictest first, followed by one for imported events. */
 export function actionSeries(buckets, rows, value) {
   const rank = ([{ outcome }]) => OUTCOMES.indexOf(outcome);
-  return [...Map.groupBy(rows, (row) => row.action).values()]
+  const actionOf = (row) => (isImported(row) ? "" : row.action);
+  return [...Map.groupBy(rows, actionOf).values()]
     .sort((a, b) => rank(a) - rank(b) || a[0].action.localeCompare(b[0].action))
     .map((group) => ({
-      label: group[0].action,
+      label: actionOf(group[0]) || "Imported",
       color: actionColor(group[0].action, group[0].outcome),
       type: "bar",
       values: buckets.sums(group, value),

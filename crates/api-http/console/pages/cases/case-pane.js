@@ -32,6 +32,8 @@ import { Due, VerdictBadge } from "./queue-list.js";
 import { nameOf, verdicts } from "./verdicts.js";
 
 const REVIEWS_SHOWN = 8;
+const DETAILS_SHOWN = 3;
+const DETAIL_CHARS_MAX = 40;
 
 export const eventOf = (review) => review.decision?.event ?? review.id.slice(0, 8);
 
@@ -88,7 +90,7 @@ function Case({ detail, declared, onChange, onNext, onSkip }) {
   );
   const show = html`<${Button} small onClick=${() => setSeen(detail)}>Show new reviews<//>`;
   return html`
-    <${Summary} ...${{ item, queue, onChange }}>
+    <${Summary} ...${{ item, queue, onChange }} review=${focused} values=${decision.data?.values}>
       <${Balances} ledgers=${declared.ledgers} decision=${focused?.decision} />
       ${
         arrived > 0 &&
@@ -122,7 +124,38 @@ function Case({ detail, declared, onChange, onNext, onSkip }) {
     ${decision.data && html`<${EventHistory} decision=${decision.data} />`}`;
 }
 
-function Summary({ item, queue, onChange, children }) {
+/** Returns the first short text fields of an event, such as its merchant, other than its ID and entities. */
+function detailsOf(decision, values) {
+  // The values in an event's description are masked as a whole.
+  if (!decision || decision.what || typeof values !== "object") return [];
+
+  const keys = [decision.event, ...Object.values(decision.about)];
+  const isText = (value) => typeof value === "string" && !/^[\d:.TZ-]*$/.test(value) && !isMasked(value);
+  const isDetail = ([, value]) => isText(value) && value.length <= DETAIL_CHARS_MAX && !keys.includes(value);
+  return Object.entries(values ?? {})
+    .filter(isDetail)
+    .slice(0, DETAILS_SHOWN);
+}
+
+/** Describes the event of a review: its time, what it was, its other entities and why it was held. */
+function HeldEvent({ item, review, values }) {
+  const { decision } = review;
+  const others = Object.entries(decision?.about ?? {}).filter(([kind, key]) => kind !== item.entity && key);
+  const entity = ([kind, key]) => html` · ${kind} <${EntityLink} id=${key} kind=${kind} />`;
+  const details = detailsOf(decision, values).map(([name, value]) => html` · ${name} <b>${value}</b>`);
+  const reasons = decision ? reasonsOf(decision) : [];
+
+  return html`<div class="cases-event">
+    <p>
+      <${Time} value=${decision?.event_at ?? review.at} /> · ${decision?.what ?? eventOf(review)}
+      ${others.map(entity)}${details}
+    </p>
+    ${reasons.length > 0 && html`<p class="muted">${reasons.join("; ")}</p>`}
+  </div>`;
+}
+
+/** `review` is the selected review, whose event leads the summary. */
+function Summary({ item, queue, review, values, onChange, children }) {
   const title = useRef();
   useEffect(() => {
     if (!document.activeElement?.closest("form, dialog")) title.current.focus({ preventScroll: true });
@@ -136,9 +169,15 @@ function Summary({ item, queue, onChange, children }) {
       ? ["Closed", html`<${Time} value=${item.closed_at} />`]
       : ["Deadline", html`<${Due} item=${item} />`],
   ];
+  const payment =
+    queue.money &&
+    review?.money != null &&
+    html`<${Money} amount=${review.money} policy=${item.queue} currency=${review.currency} /> · `;
+
   return html`<${Card} class="cases-summary"><div class="stack">
     <div class="row">
       <h2 ref=${title} tabindex="-1">
+        ${payment}
         ${
           item.entity && item.customer
             ? html`${item.entity} <${EntityLink} id=${item.customer} kind=${item.entity} />`
@@ -152,6 +191,7 @@ function Summary({ item, queue, onChange, children }) {
       }
       ${!item.closed_at && author() && html`<${AssignButton} ...${{ item, onChange }} />`}
     </div>
+    ${review && html`<${HeldEvent} ...${{ item, review, values }} />`}
     <${Properties} columns items=${properties} />
     ${children}
   </div><//>`;

@@ -45,7 +45,7 @@ export function Filters({ filter, seen, onChange }) {
   return html`<div class="decisions-filters" role="group" aria-label="Filters">
     ${select("policy", "Policy", menu(policies.map(fullName)))}
     ${select("outcome", "Outcome", OUTCOMES)}
-    ${select("action", "Action", menu(actions))}
+    ${select("action", "Action", menu(actions.filter(Boolean)))}
     ${select("rule", "Rule", menu(scope.flatMap((policy) => policy.rules)))}
     ${select("label", "Label", [...LABELS, ...menu(scope.flatMap((policy) => policy.fraud_labels))])}
     <${FilterField} label="Entity" placeholder="Card, account…" value=${filter.entity}

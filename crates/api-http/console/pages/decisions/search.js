@@ -20,7 +20,16 @@ import { useQuery } from "../../lib/hooks.js";
 import { get, withQuery } from "../../lib/http.js";
 import { urlWith, useParams } from "../../lib/router.js";
 import { resolveRange } from "../../lib/time-range.js";
-import { Buckets, MINUTE_MS, actionSeries, readSeries, sum, warningsOf } from "../../lib/totals.js";
+import {
+  Buckets,
+  MINUTE_MS,
+  actionSeries,
+  imported,
+  isImported,
+  readSeries,
+  sum,
+  warningsOf,
+} from "../../lib/totals.js";
 import { h, html, useRef, useState } from "../../vendor/preact.js";
 import { Filters, filterOf } from "./filters.js";
 
@@ -110,7 +119,7 @@ function Histogram({ buckets, rows, complete, page, onRange }) {
   const notes = [
     `Counted ${buckets.label}${from ? "" : ` since ${dateTime(buckets.from)}`}.`,
     to && [from, to].some((bound) => Date.parse(bound) % MINUTE_MS) && "The count covers whole minutes.",
-    page.decisions.some((row) => row.imported) && "Imported events are not counted.",
+    rows.some(isImported) && `Includes ${plural(sum(rows, imported), "imported event")}.`,
   ];
   const title = `${complete ? "" : "At least "}${plural(sum(rows), "decision")}`;
   return html`<${Card} title=${title} subtitle=${notes.filter(Boolean).join(" ")}>

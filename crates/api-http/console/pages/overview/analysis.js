@@ -2,7 +2,7 @@
 
 import { formatMoney, majorUnits } from "../../lib/money.js";
 import { findPolicy, fullName } from "../../lib/policies.js";
-import { declined, share, sum } from "../../lib/totals.js";
+import { decided, declined, share, sum } from "../../lib/totals.js";
 
 /** Minimum number of decisions from which a baseline is computed. */
 const BASELINE_DECISIONS_MIN = 100;
@@ -23,7 +23,7 @@ function deviation(count, baseline, scale = 1) {
 /** Returns the largest runs of buckets in which a policy declined far more than usual, newest first. */
 export function findSpikes(buckets, rows) {
   const spikes = [...Map.groupBy(rows, fullName)].flatMap(([policy, group]) =>
-    findRuns(buckets.sums(group), buckets.sums(group, declined)).map((run) => ({ ...run, policy })),
+    findRuns(buckets.sums(group, decided), buckets.sums(group, declined)).map((run) => ({ ...run, policy })),
   );
   const largest = spikes.sort((a, b) => b.declines - a.declines).slice(0, SPIKES_MAX);
   return largest.sort((a, b) => b.first - a.first);
@@ -54,7 +54,7 @@ export function ruleStats({ buckets, rows, previous, rules, previousRules }) {
   const decisions = [rows, previous].map((all) => Map.groupBy(all, fullName));
   const stats = [...new Map([...earlier, ...current])].map(([key, [row]]) => {
     const [policy, matches] = [fullName(row), current.get(key) ?? []];
-    const [now, before] = decisions.map((byPolicy) => sum(byPolicy.get(policy) ?? []));
+    const [now, before] = decisions.map((byPolicy) => sum(byPolicy.get(policy) ?? [], decided));
     const baseline = before >= BASELINE_DECISIONS_MIN ? (sum(earlier.get(key) ?? []) * now) / before : null;
     const hits = sum(matches);
     const [rate, trend] = [share(hits, now), buckets.sums(matches)];

@@ -10,7 +10,7 @@ import { consoleUrl, decisionsUrl } from "../../lib/links.js";
 import { usePolicies } from "../../lib/policies.js";
 import { useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
-import { declined, reviewed, share, sum } from "../../lib/totals.js";
+import { decided, declined, imported, isImported, reviewed, share, sum } from "../../lib/totals.js";
 import { h, html, useMemo } from "../../vendor/preact.js";
 import { currenciesOf, findSpikes, ruleStats } from "./analysis.js";
 import { Amounts, MissingFields, Rates, Volume } from "./charts.js";
@@ -41,7 +41,8 @@ function Content({ data, filter, isLive }) {
     return html`${warnings}
       <${Card} title="Decisions">
         <${Empty} title="No decisions in this period" actions=${h(Button, { href }, "Search all time")}>
-          Choose a longer period or another policy. Imported events are not counted.
+          Choose a longer period or another policy. Charts cover the last 400 days, but you can search
+          older events.
         <//>
       <//>
       ${h(Policies, { data, filter })}`;
@@ -50,11 +51,16 @@ function Content({ data, filter, isLive }) {
   const currency = currencies.find(({ name }) => name === params.currency) ?? currencies[0];
   const onCurrency = (name) => setParams({ currency: name }, { replace: true });
   const props = { data, filter, isLive, rules, currency, currencies, onCurrency };
+
+  // Rates, rules and missing fields describe decisions, which a purely imported history does not have.
+  const hasDecisions = !data.rows.every(isImported);
   return html`${warnings}
     ${findSpikes(data.buckets, data.rows).map((spike) => h(Spike, { ...props, spike }))}
     ${h(Figures, props)}${h(Volume, props)}
-    <div class=${currency ? "grid-2" : "stack"}>${h(Rates, props)}${currency && h(Amounts, props)}</div>
-    <div class="grid-2">${h(TopRules, props)}${h(MissingFields, props)}</div>
+    <div class=${currency && hasDecisions ? "grid-2" : "stack"}>
+      ${hasDecisions && h(Rates, props)}${currency && h(Amounts, props)}
+    </div>
+    ${hasDecisions && html`<div class="grid-2">${h(TopRules, props)}${h(MissingFields, props)}</div>`}
     ${h(LatestDeclines, props)}${h(Policies, props)}`;
 }
 
@@ -85,13 +91,17 @@ function change(now, before, isRate) {
 }
 
 function Figures({ data: { rows, previous }, filter, currency, currencies, isLive }) {
-  const stat = (label, value, format, params) => {
+  const stat = (label, value, format, params, whole = decided) => {
     const isRate = format === percent;
-    const measure = (all) => (isRate ? share(sum(all, value), sum(all)) : sum(all, value));
-    const hint = previous.length > 0 ? change(measure(rows), measure(previous), isRate) : "No prior data";
+    const measure = (all) => (isRate ? share(sum(all, value), sum(all, whole)) : sum(all, value));
+    const now = measure(rows);
+    if (now === null) return null;
+
+    const before = previous.length > 0 ? measure(previous) : null;
+    const hint = before === null ? "No prior data" : change(now, before, isRate);
     return h(Stat, {
       label,
-      value: format(measure(rows)),
+      value: format(now),
       hint,
       href: decisionsUrl({ ...filter, ...params }),
     });
@@ -109,10 +119,23 @@ function Figures({ data: { rows, previous }, filter, currency, currencies, isLiv
   const fraud = currency
     ? money("Labeled fraud", fraudAmount, { label: ":fraud" })
     : stat("Labeled fraud", (row) => row.fraud, count, { label: ":fraud" });
+
+  const accepted = (row) => (row.outcome === "accept" ? row.count : 0);
+  const chargedBack = (row) => (row.outcome === "accept" ? row.fraud : 0);
+  const chargebacks = stat(
+    "Chargeback rate",
+    chargedBack,
+    percent,
+    { outcome: "accept", label: ":fraud" },
+    accepted,
+  );
+
   return html`<div class="overview-figures"><${Stats}>
-    ${stat("Decisions", (row) => row.count, count)}
+    ${stat("Decisions", decided, count)}
+    ${rows.some(isImported) && stat("Imported", imported, count)}
     ${stat("Decline rate", declined, percent, { outcome: DECLINED })}
     ${stat("Review rate", reviewed, percent, { outcome: "review" })}
+    ${hasLabels && chargebacks}
     ${currency && money("Total amount", currency.amount)}
     ${currency && money("Declined", declinedAmount, { outcome: DECLINED })}
     ${hasLabels && fraud}

@@ -2,7 +2,7 @@
 
 import { apiPath, get, nullIfMissing } from "../../lib/http.js";
 import { fullName } from "../../lib/policies.js";
-import { Buckets, DAY_MS, readSeries, readTotals, sum, warningsOf } from "../../lib/totals.js";
+import { Buckets, DAY_MS, RETENTION_MS, readSeries, readTotals, sum, warningsOf } from "../../lib/totals.js";
 
 /** The ranges that the page can open with, and their lengths. */
 const RANGES = [
@@ -10,6 +10,7 @@ const RANGES = [
   ["-24h", DAY_MS],
   ["-7d", 7 * DAY_MS],
   ["-90d", 90 * DAY_MS],
+  ["-400d", RETENTION_MS],
 ];
 const WEEK = 2;
 
@@ -32,7 +33,11 @@ export async function readDefaults() {
   const ranked = [...byPolicy].sort(([, a], [, b]) => b.length - a.length || sum(b) - sum(a));
   const rangeOf = (policy) => {
     const active = (byPolicy.get(policy) ?? periods.flat()).map((row) => row.period);
-    return RANGES[active.some((it) => it <= WEEK) ? Math.min(Math.max(...active), WEEK) : WEEK + 1][0];
+    if (active.length === 0) return RANGES[WEEK + 1][0];
+
+    // An older history, such as an imported one, is shown in full.
+    const oldest = Math.max(...active);
+    return RANGES[active.some((it) => it <= WEEK) ? Math.min(oldest, WEEK) : oldest][0];
   };
   const names = ranked.map(([name]) => name);
   return { names, rangeOf, isEmpty: !latest && names.length === 0 };
@@ -62,6 +67,9 @@ export async function readDeployments(policies, { from, to }) {
 export async function readOverview(range, policy, policies) {
   const buckets = new Buckets(range);
   const before = { from: 2 * buckets.from - buckets.to, to: buckets.from };
+  // A period whose totals have partly expired is not comparable.
+  const readBefore = (params) =>
+    before.from < Date.now() - RETENTION_MS ? { rows: [] } : readTotals(before, params);
   const isSelected = (item) => !policy || fullName(item) === policy;
   const [deployments, ...responses] = await Promise.all([
     readDeployments(
@@ -69,9 +77,9 @@ export async function readOverview(range, policy, policies) {
       buckets,
     ),
     readSeries(buckets, { group_by: "policy,action" }),
-    readTotals(before, { policy, group_by: "policy,outcome" }),
+    readBefore({ policy, group_by: "policy,outcome" }),
     readSeries(buckets, { policy, group_by: "policy,rule" }),
-    readTotals(before, { policy, group_by: "policy,rule" }),
+    readBefore({ policy, group_by: "policy,rule" }),
   ]);
   const [allRows, previous, rules, previousRules] = responses.map((response) => response.rows);
   const [rows, warnings] = [allRows.filter(isSelected), warningsOf(responses)];

@@ -10,7 +10,7 @@ import { decisionsUrl } from "../../lib/links.js";
 import { fullName } from "../../lib/policies.js";
 import { urlWith } from "../../lib/router.js";
 import { resolveRange } from "../../lib/time-range.js";
-import { declined, reviewed, sum } from "../../lib/totals.js";
+import { decided, declined, imported, isImported, reviewed, share, sum } from "../../lib/totals.js";
 import { h, html, useState } from "../../vendor/preact.js";
 
 /** Returns the first `limit` items, and a button that reveals the rest. */
@@ -60,12 +60,18 @@ export function Policies({ data: { allRows, buckets }, filter }) {
   const rate = (header, value) => ({
     header,
     numeric: true,
-    cell: ([, rows]) => percent(sum(rows, value) / sum(rows)),
+    cell: ([, rows]) => percent(share(sum(rows, value), sum(rows, decided))),
   });
   const columns = [
     { header: "Policy", rowHeader: true, cell: link },
     { header: "Trend", hideOnPhone: true, cell: trend },
-    { header: "Decisions", numeric: true, cell: ([, rows]) => count(sum(rows)) },
+    { header: "Decisions", numeric: true, cell: ([, rows]) => count(sum(rows, decided)) },
+    allRows.some(isImported) && {
+      header: "Imported",
+      numeric: true,
+      hideOnPhone: true,
+      cell: ([, rows]) => count(sum(rows, imported)),
+    },
     rate("Declined", declined),
     { ...rate("Reviewed", reviewed), hideOnPhone: true },
   ];

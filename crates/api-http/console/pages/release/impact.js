@@ -1,5 +1,6 @@
 // Compares the results of two sets of rules on the same events, for backtests and shadows.
 
+import { Estimate, UnknownOutcomes } from "../../components/accuracy.js";
 import { ActionBadge, Card, DecisionLink, Notice, RuleLink, Table } from "../../components/index.js";
 import { count, dateTime, number, percent, plural } from "../../lib/format.js";
 import { policyMoney } from "../../lib/policies.js";
@@ -25,7 +26,10 @@ export function totalFormatter(pack, comparison) {
   return all.length === 1 ? all[0][1] : null;
 }
 
-/** Returns the metrics as `[label, value(performance), format, goal]`. `goal` is the desirable sign. */
+/**
+ * Returns the metrics as `[label, value(performance), format, goal, render(performance)]`. `goal` is the
+ * desirable sign. The optional `render` replaces the formatted value.
+ */
 function metricsOf(pack, comparison) {
   const select = (side, outcomes) => side.outcomes.filter(({ outcome }) => outcomes.includes(outcome));
   const rate = (outcomes) => (side) => sum(select(side, outcomes), "decisions") / side.decisions;
@@ -48,12 +52,21 @@ function metricsOf(pack, comparison) {
     ...amounts("Amount declined", DECLINED, "money"),
     ...amounts("Amount reviewed", ["review"], "money"),
   ];
+  const estimate = (label, name) => [
+    label,
+    (side) => side.declined[name],
+    percent,
+    1,
+    (side) => html`<${Estimate} metrics=${side.declined} name=${name} />`,
+  ];
   const detection = [
     ["Fraud caught", (side) => side.declined.frauds, count, 1],
     ["Fraud missed", (side) => side.declined.frauds_missed, count, -1],
     ...amounts("Fraud amount caught", FLAGGED, "fraud_money", 1),
-    ["Precision", (side) => side.declined.precision, percent, 1],
-    ["Recall", (side) => side.declined.recall, percent, 1],
+    ["Genuine events flagged", (side) => side.declined.genuine, count, -1],
+    ["Flagged, outcome unknown", (side) => side.declined.unknown, count],
+    estimate("Precision", "precision"),
+    estimate("Recall", "recall"),
   ];
   return { volume, detection };
 }
@@ -70,7 +83,7 @@ function Metrics({ title, rows, comparison: { before, after } }) {
   const side = (header, totals) => ({
     header,
     numeric: true,
-    cell: ([, value, format]) => format(value(totals)),
+    cell: ([, value, format, , render]) => render?.(totals) ?? format(value(totals)),
   });
   const change = ([, value, format, goal]) => delta(value(before), value(after), format, goal);
   const columns = [
@@ -145,6 +158,7 @@ export function Impact({ pack, comparison, baseline, compact }) {
           : html`<p class="muted">None of these events is labeled as fraud, so detection is not measured.</p>`
       }
     </div>
+    ${after.frauds > 0 && html`<${UnknownOutcomes} performance=${after} />`}
   </div>`;
 }
 
@@ -157,11 +171,18 @@ export function RuleImpact({ pack, comparison: { before, after } }) {
     cell: (rule) => format(find(after, rule)[field]),
   });
   const change = (rule) => delta(find(before, rule).hits, find(after, rule).hits, count);
+  const estimate = (header, name) => ({
+    header,
+    numeric: true,
+    cell: (rule) => html`<${Estimate} metrics=${find(after, rule)} name=${name} />`,
+  });
   const detection = [
     column("Fraud", "frauds", count),
     column("Unique catches", "frauds_alone", count),
-    column("Precision", "precision", percent),
-    column("Recall", "recall", percent),
+    column("Genuine", "genuine", count),
+    column("Unknown", "unknown", count),
+    estimate("Precision", "precision"),
+    estimate("Recall", "recall"),
   ];
   const columns = [
     { header: "Rule", rowHeader: true, cell: (rule) => html`<${RuleLink} rule=${rule} pack=${pack} />` },

@@ -1,8 +1,9 @@
 // The precision, recall, flagged share and amounts at each score threshold.
 
+import { Estimate } from "../../components/accuracy.js";
 import { Chart } from "../../components/chart.js";
 import { Card, Properties, Select } from "../../components/index.js";
-import { count, number, percent } from "../../lib/format.js";
+import { count, number, percent, plural } from "../../lib/format.js";
 import { html, useState } from "../../vendor/preact.js";
 import { totalFormatter } from "./impact.js";
 
@@ -17,8 +18,12 @@ export function ThresholdCurve({ pack, comparison }) {
   if (!score) return null;
   const choice = html`<${Select} label="Score" inline options=${scores.map((item) => item.score)}
     value=${score.score} onChange=${setName} />`;
+  const ignored =
+    score.unknown > 0
+      ? ` Precision and recall ignore ${plural(score.unknown, "event")} of unknown outcome.`
+      : "";
   return html`<${Card} title="Threshold curve" actions=${scores.length > 1 && choice}
-    subtitle="The effect of flagging every event at or above a score. Unlabeled events count as genuine.">
+    subtitle="The effect of flagging every event at or above a score.${ignored}">
     <${Curve} key=${score.score} score=${score} money=${totalFormatter(pack, comparison)}
       flagged=${comparison.after.declined.hits} />
   <//>`;
@@ -53,16 +58,18 @@ function Curve({ score, money, flagged }) {
     hasFraud && line("Recall", 1, (it) => it.recall),
     line("Flagged share", 2, (it) => it.flagged / score.events),
     money && hasFraud && amounts("Fraud amount caught", (it) => it.fraud_money),
-    money && !hasFraud && amounts("Amount flagged", (it) => it.genuine_money),
+    money && !hasFraud && amounts("Genuine amount", (it) => it.genuine_money),
   ];
+  const estimate = (name) => html`<${Estimate} metrics=${point} name=${name} inline />`;
   const items = [
     ["Flagged", `${count(point.flagged)} (${percent(point.flagged / score.events)})`],
     ["Flagged per day", number(point.flagged_per_day)],
-    hasFraud && ["Precision", percent(point.precision)],
-    hasFraud && ["Recall", percent(point.recall)],
+    point.unknown > 0 && ["Outcome unknown", count(point.unknown)],
+    hasFraud && ["Precision", estimate("precision")],
+    hasFraud && ["Recall", estimate("recall")],
     money && hasFraud && ["Fraud amount caught", money(point.fraud_money)],
     money && hasFraud && ["Fraud amount missed", money(point.missed_money)],
-    money && [hasFraud ? "Genuine amount" : "Amount flagged", money(point.genuine_money)],
+    money && ["Genuine amount", money(point.genuine_money)],
   ];
   const threshold = formatScore(point.threshold);
   return html`<div class="split">

@@ -1,5 +1,6 @@
 // The Performance tab: precision and recall based on labeled events.
 
+import { Estimate, UnknownOutcomes, intervalText, unknownCount } from "../../components/accuracy.js";
 import {
   Button,
   Card,
@@ -76,6 +77,15 @@ export function PerformanceTab({ pack, draft }) {
       policies.map(({ policy }) => policy),
       report.run,
     );
+
+  const imported = policies.reduce((total, policy) => total + policy.imported, 0);
+  const empty = html`<${Empty} title="No decisions in this period">
+    ${
+      imported > 0 &&
+      html`No rule decided the ${plural(imported, "imported event")}. To measure rules on
+      imported events, <a href=${consoleUrl(["release", pack.pack], draft.query)}>run a backtest</a>.`
+    }
+  <//>`;
   return html`<div class="toolbar">
       ${select("From", "since", STARTS, since)}
       ${select("Until", "until", ENDS, until)}
@@ -91,7 +101,7 @@ export function PerformanceTab({ pack, draft }) {
     </div>
     ${report.isRunning && html`<${Progress} ...${report.progress} />`}
     ${report.error && html`<${ErrorNotice} error=${report.error} />`}
-    ${report.result && scorecards.length === 0 && html`<${Empty} title="No decisions in this period" />`}
+    ${report.result && scorecards.length === 0 && empty}
     ${scorecards.map((props) => html`<${Scorecard} pack=${pack.pack} draft=${draft} ...${props} />`)}
     ${policies.filter(({ reviews }) => reviews?.closed > 0).map((it) => html`<${Reviewers} ...${it} />`)}`;
 }
@@ -101,11 +111,11 @@ function Scorecard({ pack, draft, policy: { policy, idle_rules, review_capacity 
   const money = totalFormatter(pack, { policy, after: totals });
   const link = (rule) =>
     html`<a href=${consoleUrl(["rules", pack], { policy, rule, ...draft.query })}>${rule}</a>`;
-  const gauge = (share) =>
-    frauds > 0 && share !== null
-      ? html`<span class="nowrap">${percent(share)}
-          <span class="hide-on-phone"> <${Meter} value=${share} /></span></span>`
-      : "–";
+  const estimate = (header, name) => {
+    const cell = (row) => html`<${Estimate} metrics=${row} name=${name}>
+      <span class="hide-on-phone"> <${Meter} value=${row[name]} /></span><//>`;
+    return { header, numeric: true, cell: frauds > 0 ? cell : () => "–" };
+  };
   const column = (header, field, format, hideOnPhone) =>
     format && { header, numeric: true, hideOnPhone, cell: (row) => format(row[field]) };
   const columns = [
@@ -115,13 +125,15 @@ function Scorecard({ pack, draft, policy: { policy, idle_rules, review_capacity 
     column("Fraud caught", "frauds", count, true),
     column("Fraud amount", "fraud_money", money, true),
     column("Unique catches", "frauds_alone", count, true),
-    column("Precision", "precision", gauge),
-    column("Recall", "recall", gauge),
+    column("Genuine", "genuine", count, true),
+    column("Unknown", "unknown", count, true),
+    estimate("Precision", "precision"),
+    estimate("Recall", "recall"),
   ];
   const rows = [...totals.rules.toSorted((a, b) => b.frauds - a.frauds || b.hits - a.hits), declined];
   const terms =
-    "Precision is the share of a rule's hits that were fraud. Recall is the share of all fraud that " +
-    "the rule caught. Unlabeled events count as genuine.";
+    "Precision is the share of fraud among a rule's hits whose outcome is known. Recall is the share of " +
+    "all fraud that the rule caught.";
   const footer = html`<div class="stack tight">
     ${
       declined.frauds_missed > 0 &&
@@ -132,16 +144,22 @@ function Scorecard({ pack, draft, policy: { policy, idle_rules, review_capacity 
     }
     ${
       idle_rules.length > 0 &&
-      html`<p>Rules that caught no fraud in the last 90 days: ${withCommas(idle_rules.map(link))}.</p>`
+      html`<p>Rules that matched nothing or only genuine events in the last 90 days:${" "}
+        ${withCommas(idle_rules.map(link))}.</p>`
     }
     <p class="muted small">${frauds > 0 ? terms : "Upload chargebacks to see precision and recall."}</p>
+    <${UnknownOutcomes} performance=${totals} />
   </div>`;
+
+  const caught = `${count(declined.frauds)} of ${plural(frauds, "event")}`;
   return html`<${Stats}>
       <${Stat} label="Decisions" value=${count(decisions)} hint=${policy} />
       <${Stat} label="Not accepted" value=${percent(declined.hits / decisions)}
         hint=${plural(declined.hits, "event")} />
       <${Stat} label="Known fraud caught" value=${percent(declined.recall)}
-        hint="${count(declined.frauds)} of ${plural(frauds, "event")}" />
+        hint="${caught} ${intervalText(declined.recall_interval)}" />
+      <${Stat} label="Outcome unknown" value=${percent(unknownCount(totals) / decisions)}
+        hint=${plural(unknownCount(totals), "event")} />
     <//>
     ${
       review_capacity !== null &&

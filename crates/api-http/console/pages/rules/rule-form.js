@@ -19,6 +19,7 @@ import { navigate, urlWith, useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
 import { html, useEffect, useRef, useState } from "../../vendor/preact.js";
 import { completeExpression } from "./completion.js";
+import { PastMatches } from "./past-matches.js";
 import { RuleEffect, defaultEffect, defaultPosition } from "./rule-effect.js";
 import { TEMPLATES, settingsOf, uniqueName } from "./templates.js";
 import {
@@ -140,6 +141,11 @@ export function RuleForm(props) {
   const positions = [...state.others.map((name) => [name, `Before ${name}`]), ["", "Last"]];
   const text = (name) => ({ value: rule[name] ?? "", onChange: (value) => set({ [name]: value }) });
   const reset = html`<${Button} small onClick=${state.reset}>Reset to template<//>`;
+  const decides = !policy.scheduled && !existing?.other_keys.after;
+  const isValid = preview.isCurrent && errorsOf(preview.data.findings).length === 0;
+  const matches = html`<${PastMatches} pack=${pack} policy=${policy.policy} rule=${rule.name}
+    files=${isValid ? preview.data.files : null} />`;
+
   return html`<div class="split">
     <${Card} title=${existing ? `Rule ${existing.rule.name}` : props.template.title}
       actions=${existing && html`<${RuleActions} ...${props} />`}>
@@ -160,8 +166,7 @@ export function RuleForm(props) {
             ${state.isCustomized && reset}
           </p>
         </div>
-        <${RuleEffect} policy=${policy} rule=${rule} onChange=${set}
-          decides=${!policy.scheduled && !existing?.other_keys.after}>
+        <${RuleEffect} policy=${policy} rule=${rule} onChange=${set} decides=${decides}>
           <${Select} label="Position" options=${positions} value=${state.before}
             onChange=${(position) => set({ position })} />
         <//>
@@ -176,7 +181,10 @@ export function RuleForm(props) {
         </div>
       </form>
     <//>
-    <${Preview} ...${props} ...${{ rule, edits, preview, findings }} />
+    <div class="stack">
+      <${Preview} ...${props} ...${{ rule, edits, preview, findings }} />
+      ${decides && rule.enabled !== false && matches}
+    </div>
   </div>`;
 }
 

@@ -1,14 +1,15 @@
-// The Rules tab: a table of rules for each policy, or the form that the URL selects.
+// The Rules tab: a table of rules for each policy, or the form or suggestions that the URL selects.
 
 import { ActionError, Async, Card, Loading, Notice, Segmented, TextField } from "../../components/index.js";
 import { useMutation, useQuery } from "../../lib/hooks.js";
 import { get } from "../../lib/http.js";
-import { decisionsUrl } from "../../lib/links.js";
+import { consoleUrl, decisionsUrl } from "../../lib/links.js";
 import { packPath } from "../../lib/packs.js";
 import { useParams } from "../../lib/router.js";
 import { html, useState } from "../../vendor/preact.js";
 import { NewRule, RuleForm } from "./rule-form.js";
 import { PERIODS, RuleTable } from "./rule-table.js";
+import { Suggestions } from "./suggestions.js";
 import { Findings, editPack, errorsOf, summarize, useOutline } from "./validation.js";
 
 /** Fetches the policies of the active and shadow versions, and of the version that the draft is based on. */
@@ -31,7 +32,7 @@ export function RulesTab({ pack, draft }) {
     const isNamed = ({ policy }) => [policy, `${pack.pack}.${policy}`].includes(params.policy ?? policy);
     const policies = outline.policies.filter(isNamed).sort((a, b) => a.scheduled - b.scheduled);
     const ruleIn = ({ rules }) => rules.find(({ rule, line }) => line && rule.name === params.rule);
-    const matches = params.template ? policies.slice(0, 1) : policies.filter(ruleIn);
+    const matches = params.template || params.suggest ? policies.slice(0, 1) : policies.filter(ruleIn);
     if (matches.length !== 1) {
       return html`<${Async} query=${versions}>${(loaded) => html`<${RuleList} key=${params.rule} ...${props}
         versions=${loaded} isCurrent=${query.isCurrent} />`}<//>`;
@@ -39,6 +40,7 @@ export function RulesTab({ pack, draft }) {
     const [policy] = matches;
     const key = `${policy.policy}.${params.rule}`;
     if (!query.isCurrent) return html`<${Loading} />`;
+    if (params.suggest) return html`<${Suggestions} key=${key} ...${props} policy=${policy} />`;
     if (params.template) return html`<${NewRule} key=${key} ...${props} policy=${policy} />`;
     return html`<${RuleForm} key=${key} ...${props} policy=${policy} existing=${ruleIn(policy)} />`;
   };
@@ -85,7 +87,8 @@ function RuleList({ pack, draft, outline, versions, isCurrent }) {
     </div>
     ${policies.map(table)}
     <p class="muted small">
-      Precision is the share of a rule's hits that are labeled as fraud. Unlabeled events count as genuine.
+      A declined event rarely gets a label, so few labels do not mean that a rule is wrong. See${" "}
+      <a href=${consoleUrl(["rules", pack.pack, "performance"], draft.query)}>precision and recall</a>.
     </p>
     ${!hasErrors && findings}`;
 }

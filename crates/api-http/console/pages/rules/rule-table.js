@@ -1,4 +1,4 @@
-// The rules of one policy, with their state, hits, trend and precision.
+// The rules of one policy, with their state, hits, trend and fraud labels.
 
 import {
   ActionBadge,
@@ -17,7 +17,9 @@ import { decisionsUrl } from "../../lib/links.js";
 import { packPath } from "../../lib/packs.js";
 import { urlWith } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
+import { decided, sum } from "../../lib/totals.js";
 import { html, useState } from "../../vendor/preact.js";
+import { Reason } from "./reason.js";
 import { errorsOf, fileUrl } from "./validation.js";
 
 const HOUR_MS = 3_600_000;
@@ -31,26 +33,33 @@ export const PERIODS = {
   "90d": { label: "90 days", hours: 72, buckets: 30 },
 };
 
-/** Fetches a policy's number of decisions, and the hits, fraud count and trend of each rule. */
+/** Fetches a policy's number of decisions, and the hits, label counts and trend of each rule. */
 async function readStats(policy, { hours, buckets }) {
   const startMs = (Math.ceil(Date.now() / HOUR_MS) - hours * buckets) * HOUR_MS;
   const filter = { policy, from: new Date(startMs).toISOString() };
   const read = (params) => get("/api/v1/decisions/totals", { ...filter, ...params });
-  const [all, byRule] = await Promise.all([read(), read({ group_by: "rule", interval: `${hours}h` })]);
+  const [all, byRule] = await Promise.all([
+    read({ group_by: "outcome" }),
+    read({ group_by: "rule", interval: `${hours}h` }),
+  ]);
   const rules = new Map();
-  const of = (name) => rules.get(name) ?? { hits: 0, fraud: 0, trend: Array(buckets).fill(0) };
+  const of = (name) => rules.get(name) ?? { hits: 0, labeled: 0, fraud: 0, trend: Array(buckets).fill(0) };
   for (const row of byRule.rows) {
-    const { hits, fraud, trend } = of(row.rule);
+    const { hits, labeled, fraud, trend } = of(row.rule);
     trend[Math.min(Math.floor((Date.parse(row.start) - startMs) / HOUR_MS / hours), buckets - 1)] +=
       row.count;
-    rules.set(row.rule, { hits: hits + row.count, fraud: fraud + row.fraud, trend });
+    rules.set(row.rule, {
+      hits: hits + row.count,
+      labeled: labeled + row.labeled,
+      fraud: fraud + row.fraud,
+      trend,
+    });
   }
-  const { count: decisions = 0, labeled } = all.rows[0] ?? {};
+
   return {
     filter,
     of,
-    decisions,
-    hasLabels: labeled > 0,
+    decisions: sum(all.rows, decided),
     warnings: byRule.complete ? null : (byRule.warnings ?? []),
   };
 }
@@ -128,14 +137,14 @@ function statsColumns(stats) {
       aria-label="${plural(hits, "hit")} of ${rule}">${count(hits)}</a></div>
     ${hits > 0 && html`<div class="muted small">${percent(hits / Math.max(hits, stats.decisions))}</div>`}`;
   const trend = ({ trend }, rule) => html`<${Sparkline} values=${trend} label="Trend of ${rule}" />`;
-  const precision = ({ hits, fraud }) =>
-    stats.hasLabels && hits > 0
-      ? html`${percent(fraud / hits)}<div class="muted small">${count(fraud)} fraud</div>`
+  const fraud = ({ labeled, fraud }) =>
+    labeled > 0
+      ? html`${count(fraud)}<div class="muted small nowrap">of ${count(labeled)} labeled</div>`
       : "–";
   return [
     { header: "Hits", numeric: true, cell: cell(hits) },
     { header: "Trend", hideOnPhone: true, cell: cell(trend) },
-    { header: "Precision", numeric: true, hideOnPhone: true, cell: cell(precision) },
+    { header: "Fraud", numeric: true, hideOnPhone: true, cell: cell(fraud) },
   ];
 }
 
@@ -167,9 +176,10 @@ export function RuleTable(props) {
     const href = isEditable(row)
       ? urlWith({ policy: policy.policy, rule: row.name })
       : fileUrl(pack, draft, row.entry);
-    const { when, reason } = row.entry.rule;
-    return html`<div>${row.draft ? html`<a href=${href} data-row>${row.name}</a>` : row.name}</div>
-      <div class="rules-condition" title=${reason}>${when}</div>`;
+    const { rule } = row.entry;
+    const reason = html`<${Reason} rule=${rule} />`;
+    return html`<div>${row.draft ? html`<a href=${href} data-row>${reason}</a>` : reason}</div>
+      <div class="rules-condition">${rule.reason && html`<b>${rule.name}</b>: `}${rule.when}</div>`;
   };
   const columns = [
     { header: "Rule", rowHeader: true, class: "rules-name", cell: title },
@@ -189,10 +199,12 @@ export function RuleTable(props) {
     exempt > 0 && `All suppressible rules are suppressed for ${plural(exempt, "customer")}`,
     isReadOnly && "Missing or invalid in the draft",
   ];
-  const add =
+  const suggestUrl = urlWith({ policy: policy.policy, suggest: "true", rule: null });
+  const actions =
     !isReadOnly &&
-    html`<${Button} icon="plus" shortcut=${isFirst ? "a" : undefined}
-    href=${urlWith({ policy: policy.policy, template: "velocity", rule: null })}>Add rule<//>`;
+    html`${decides && html`<${Button} href=${suggestUrl}>Suggest rules<//>`}
+    <${Button} icon="plus" shortcut=${isFirst ? "a" : undefined}
+      href=${urlWith({ policy: policy.policy, template: "velocity", rule: null })}>Add rule<//>`;
   const footer =
     rows.length > limit &&
     html`<${Button} onClick=${() => setLimit(limit + PAGE_SIZE)}>
@@ -205,7 +217,7 @@ export function RuleTable(props) {
       ${stats.data.warnings.join(" ")}<//>`
     }
     <${Card} title=${policy.policy} subtitle=${subtitle.filter(Boolean).join(" · ")} flush
-      actions=${add} footer=${footer}>
+      actions=${actions} footer=${footer}>
       <${Table} label="Rules of ${policy.policy}" rows=${rows.slice(0, limit)} columns=${columns}
         rowKey=${(row) => row.name} empty=${filter ? "No rules match the filter." : "No rules yet."} />
     <//>`;

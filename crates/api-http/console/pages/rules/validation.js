@@ -34,6 +34,10 @@ export function summarize(findings) {
 export const fileUrl = (pack, draft, { file, line, column }) =>
   consoleUrl(["rules", pack.pack, "files"], { file, line, column, ...draft.query });
 
+/** Renders the parts of a message that are in backticks as code. */
+export const withCode = (message) =>
+  message.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
 /** Lists errors and warnings. If `draft` is given, each links to its position on the Files tab. */
 export function Findings({ pack, draft, findings, onOpen }) {
   const item = (finding) => html`<li>
@@ -44,7 +48,7 @@ export function Findings({ pack, draft, findings, onOpen }) {
         html`<a href=${fileUrl(pack, draft, finding)} onClick=${() => onOpen?.(finding)}>
         ${finding.file}, line ${finding.line}</a>`
       }
-      <p>${finding.message.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part))}</p>
+      <p>${withCode(finding.message)}</p>
     </div>
   </li>`;
   return findings.length > 0 && html`<ul class="rules-findings stack tight">${findings.map(item)}</ul>`;

@@ -125,12 +125,14 @@ export function Columns({ sample: { file, columns, rows, total, isComplete }, on
   const explicit = Object.entries(chosen).filter(([, value]) => value !== null);
   const isCurrent = JSON.stringify(JSON.parse(data.inputs)[1]) === JSON.stringify(chosen);
   const options = { ...(isCurrent && data.options), ...Object.fromEntries(explicit) };
+  // The server completes a date column with the time of day.
+  if (isCurrent && data.options) options.time = data.options.time;
   const problem =
     data.problem ?? (options.label && options.fraud?.length === 0 && "select at least one of the `fraud`");
   const files = data.inputs === inputs && isName(name) && !problem && data.files;
   const size = `${isComplete ? "" : "More than "}${plural(total, "row")}, ${bytes(file.size)}.`;
   const basis =
-    rows.length < total ? ` Types, thresholds and warnings come from ${count(rows.length)} of them.` : "";
+    rows.length < total ? ` Types, rules and warnings come from ${count(rows.length)} of them.` : "";
   const warning = (text) => html`<${Notice} tone="warning">${withLabels(text)}<//>`;
   return html`<${Card} title=${file.name} subtitle=${size + basis} flush>
       <${Preview} rows=${rows} columns=${data.columns} options=${options} />
@@ -143,7 +145,7 @@ export function Columns({ sample: { file, columns, rows, total, isComplete }, on
         ${data.warnings.map(warning)}
       </div>
     <//>
-    <${Card} title="Pack" subtitle="A table, starter rules with tests, a review queue and lists.">
+    <${Card} title="Pack" subtitle="A table, rules learned from the file, a review queue and lists.">
       <div class="stack">
         <div class="setup-fields">
           <${TextField} label="Pack name" value=${name} onChange=${setName}

@@ -4,6 +4,7 @@ import { Failure } from "../../lib/http.js";
 
 const SEPARATORS = [",", ";", "\t", "|"];
 const RECORD_CHARS_MAX = 1 << 17;
+const CHARACTER_BYTES_MAX = 4;
 
 /**
  * Parses the record at `start`. Returns `{fields, end}` or `{error, end}`, or null if it needs more text. A
@@ -49,15 +50,44 @@ function detectFormat(text) {
   return formats.toSorted((left, right) => right.rank - left.rank)[0];
 }
 
-function detectEncoding(bytes) {
+/** Returns the encoding that the start of a file declares with a byte order mark, if it is UTF-16. */
+function markedEncoding(bytes) {
   if (bytes[0] === 0xff && bytes[1] === 0xfe) return "utf-16le";
   if (bytes[0] === 0xfe && bytes[1] === 0xff) return "utf-16be";
-  const text = new TextDecoder().decode(bytes, { stream: true });
-  if (text.includes("\0")) {
+  if (bytes.includes(0)) {
     const remedy = "Save a spreadsheet as CSV. For Parquet, use the command tollgate rules new";
     throw new Failure("rejected", `This is not a CSV file. ${remedy}`);
   }
-  return text.includes("\ufffd") && !/[\u0800-\ufffc\u00a0-\u00ff]/.test(text) ? "windows-1252" : "utf-8";
+  return null;
+}
+
+/**
+ * Returns a function that decodes consecutive chunks. As in the CLI, a file without a byte order mark is
+ * UTF-8 if its first non-ASCII character is valid UTF-8, and Windows-1252 otherwise.
+ */
+function chunkDecoder(firstChunk) {
+  const marked = markedEncoding(firstChunk);
+  let decoder = marked && new TextDecoder(marked);
+  let pending = [];
+
+  return (chunk, isLast) => {
+    if (decoder) return decoder.decode(chunk, { stream: !isLast });
+
+    const bytes = pending.length > 0 ? Uint8Array.from([...pending, ...chunk]) : chunk;
+    const start = bytes.findIndex((byte) => byte > 0x7f);
+    if (start < 0) return new TextDecoder().decode(bytes);
+
+    // The character may continue in the next chunk.
+    if (bytes.length - start < CHARACTER_BYTES_MAX && !isLast) {
+      pending = bytes.slice(start);
+      return new TextDecoder().decode(bytes.subarray(0, start));
+    }
+
+    const sample = bytes.subarray(start, start + CHARACTER_BYTES_MAX);
+    const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(sample);
+    decoder = new TextDecoder(text.startsWith("\ufffd") ? "windows-1252" : "utf-8");
+    return decoder.decode(bytes, { stream: !isLast });
+  };
 }
 
 /** Yields `{text, bytes}` with the number of bytes read so far. The last item has `isLast`. */
@@ -70,7 +100,8 @@ async function* readText(file) {
   };
   const slice = (from, length) => file.slice(from, from + length).arrayBuffer();
   const [first, second] = new Uint8Array(await slice(0, 2).catch(unreadable));
-  let [bytes, decoder] = [0, null];
+  let bytes = 0;
+  let decode = null;
   const raw = new ReadableStream({
     async pull(controller) {
       const chunk = new Uint8Array(await slice(bytes, 1 << 18));
@@ -82,21 +113,10 @@ async function* readText(file) {
   const reader = (isGzip ? raw.pipeThrough(new DecompressionStream("gzip")) : raw).getReader();
   for (let isLast = false; !isLast;) {
     const { value = new Uint8Array(), done } = await reader.read().catch(unreadable);
-    decoder ??= new TextDecoder(detectEncoding(value));
+    decode ??= chunkDecoder(value);
     isLast = done;
-    yield { text: decoder.decode(value, { stream: !done }), bytes, isLast };
+    yield { text: decode(value, done), bytes, isLast };
   }
-}
-
-/** Numbers repeated headers, as in `amount (2)`. */
-function uniqueHeaders(fields) {
-  const headers = new Set();
-  return fields.map((field) => {
-    let header = field.trim();
-    for (let copy = 2; header && headers.has(header); copy += 1) header = `${field.trim()} (${copy})`;
-    headers.add(header);
-    return header;
-  });
 }
 
 function rowError(fields, source, columns) {
@@ -120,7 +140,7 @@ export async function* readCsv(file) {
         rows.push({ line, source, fields, error: error ?? rowError(fields, source, columns) });
       } else if (source.trim() && !/^sep=.\r?$/.test(source)) {
         if (error) throw new Failure("rejected", `Cannot read the header: ${error}`);
-        columns = uniqueHeaders(fields);
+        columns = fields.map((field) => field.trim());
       }
       line += source.includes(format.newline) ? source.split(format.newline).length : 1;
       start = end;

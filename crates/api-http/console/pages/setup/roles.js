@@ -21,6 +21,11 @@ const DEPENDENTS = {
   label_time: ["label_delay"],
 };
 
+/** The separator and the maximum number of the headers in the `time` option, as in `Date + Time`. */
+const TIME_JOINER = " + ";
+const TIME_PARTS_MAX = 4;
+
+const NUMBER_FORMATS = [["", "Automatic"], "1234.5", "1,234.5", "1.234,5"];
 const TIME_UNITS = [
   ["1ms", "Milliseconds"],
   ["1s", "Seconds"],
@@ -42,20 +47,34 @@ export function withLabels(message) {
     fraud: "Fraud values",
     time_format: "Time format",
     label_delay: "Label delay",
+    number_format: "Number format",
+    reviews_per_day: "Reviews per day",
   };
   return message.replaceAll(/`(\w+)`/g, (text, name) => (labels[name] ? `“${labels[name]}”` : text));
 }
 
+/** Returns the headers in the value of a role. Only the event time can have several. */
+function headersOf(role, value, columns) {
+  if (!value) return [];
+  const isJoined = role === "time" && !columns.some(({ header }) => header === value);
+  return isJoined ? value.split(TIME_JOINER) : [value].flat();
+}
+
+const roleOf = (header, options, columns) =>
+  Object.keys(ROLES).find((role) => headersOf(role, options[role], columns).includes(header));
+
 /** Sets an option. A column has only one role, so it loses any other. */
-function assign(options, name, value) {
+function assign(options, name, value, columns) {
   const next = { ...options };
   const set = (option, to) => {
     next[option] = to;
     for (const dependent of DEPENDENTS[option] ?? []) delete next[dependent];
   };
-  const columns = name in ROLES || name === "entities" ? [value].flat().filter(Boolean) : [];
-  for (const role of Object.keys(ROLES)) if (columns.includes(next[role])) set(role, null);
-  next.entities &&= next.entities.filter((column) => !columns.includes(column));
+
+  const taken = name in ROLES || name === "entities" ? headersOf(name, value, columns) : [];
+  for (const role of taken.map((header) => roleOf(header, options, columns))) if (role) set(role, null);
+  next.entities &&= next.entities.filter((header) => !taken.includes(header));
+
   set(name, value);
   return next;
 }
@@ -72,11 +91,28 @@ function Choices({ legend, hint, values, selected, onChange }) {
   </fieldset>`;
 }
 
+/** Renders a menu for each column of the event time, and one that adds a column. */
+function TimeColumns({ headers, parts, onChange }) {
+  const change = (index) => (header) => {
+    const next = index === 0 ? [header] : [...parts.slice(0, index), header, ...parts.slice(index + 1)];
+    onChange([...new Set(next)].filter(Boolean).join(TIME_JOINER));
+  };
+  const menu = (part, index) =>
+    index === 0
+      ? html`<${Select} label=${ROLES.time} options=${[["", "Automatic"], ...headers]} value=${part}
+        onChange=${change(index)} hint="The default time zone is UTC." />`
+      : html`<${Select} label="Time part ${index + 1}" options=${[["", "None"], ...headers]} value=${part}
+        onChange=${change(index)} hint=${!part && "If the time is split across columns."} />`;
+
+  return [...parts, ""].slice(0, TIME_PARTS_MAX).map(menu);
+}
+
 /** `columns` and `options` have the form that the server returns. An unset option is guessed. */
 export function RoleForm({ columns, options, onChange }) {
-  const set = (name) => (value) => onChange(assign(options, name, value));
+  const set = (name) => (value) => onChange(assign(options, name, value, columns));
   const headers = columns.map(({ header }) => header).filter(Boolean);
-  const columnOf = (role) => columns.find(({ header }) => header === options[role]);
+  const columnOf = (name) => columns.find(({ header }) => header === name);
+  const timeParts = headersOf("time", options.time, columns);
   const select = (name, label, choices, hint) => html`<${Select} key=${name} label=${label} hint=${hint}
     options=${choices} value=${options[name] ?? ""} onChange=${set(name)} />`;
   const role = (name, none, hint) =>
@@ -86,14 +122,25 @@ export function RoleForm({ columns, options, onChange }) {
       [["", options.entities || options[name] === "" ? none : "Automatic"], ...headers],
       hint,
     );
-  const formats = (options.time ? [columnOf("time")] : columns).flatMap((column) => column.time_formats);
+  const formats = (options.time ? [columnOf(timeParts[0])] : columns).flatMap(
+    (column) => column.time_formats,
+  );
   const [entities, fraud] = [options.entities ?? [], options.fraud ?? []];
-  const isFree = (header) => !Object.keys(ROLES).some((name) => options[name] === header);
+  const isFree = (header) => !roleOf(header, options, columns);
   const setCustomer = (header) => set("entities")([...new Set([header, ...entities])]);
-  const labels = options.label && columnOf("label").values;
+  const setReviews = (text) => set("reviews_per_day")(/^\d{1,9}$/.test(text) ? Number(text) : null);
+  const labels = options.label && columnOf(options.label).values;
   const currencies = [["", "Unspecified"], ...Intl.supportedValuesOf("currency")];
+
+  const optional = (name, label, choices, hint) => html`<${Select} key=${name} label=${label} hint=${hint}
+    options=${choices} value=${options[name] ?? ""} onChange=${(value) => set(name)(value || null)} />`;
+  const delay = options.label_time
+    ? optional("label_delay", "Label delay", [["", "Not set"], ...DELAYS], "For labels without a time.")
+    : select("label_delay", "Label delay", DELAYS, "Until fraud is known.");
+
   return html`<div class="setup-fields">
-      ${role("id", "None: generate IDs")} ${role("time", "Automatic", "The default time zone is UTC.")}
+      ${role("id", "None: generate IDs")}
+      <${TimeColumns} headers=${headers} parts=${timeParts} onChange=${set("time")} />
       ${
         options.time_unit
           ? select("time_unit", "Time unit", TIME_UNITS, "Counted from January 1, 2000.")
@@ -118,6 +165,7 @@ export function RoleForm({ columns, options, onChange }) {
         ${role("currency_column", "None")}
         ${!options.currency_column && select("currency", "Currency", currencies)}`
       }
+      ${optional("number_format", "Number format", NUMBER_FORMATS, "Applies to all columns.")}
     </div>
     <div class="setup-fields">
       ${
@@ -134,7 +182,7 @@ export function RoleForm({ columns, options, onChange }) {
       ${
         options.label && [
           role("label_time", "None"),
-          !options.label_time && select("label_delay", "Label delay", DELAYS, "Until fraud is known."),
+          delay,
           labels
             ? html`<${Choices} legend="Fraud values" values=${labels} selected=${fraud}
               hint="Other labels count as genuine." onChange=${set("fraud")} />`
@@ -148,12 +196,16 @@ export function RoleForm({ columns, options, onChange }) {
                 )} />`,
         ]
       }
+    </div>
+    <div class="setup-fields">
+      <${TextField} label="Reviews per day" type="number" min="0" placeholder="100"
+        hint="The most that the rules may cause." onChange=${setReviews} />
     </div>`;
 }
 
 export function Preview({ rows, columns, options }) {
   const column = ({ header, sql_type }, index) => {
-    const [, role] = Object.entries(ROLES).find(([name]) => header && options[name] === header) ?? [];
+    const role = ROLES[roleOf(header, options, columns)];
     const badge = options.entities?.includes(header) ? "Entity" : role;
     return {
       header: html`<div>${header || "(unnamed)"}</div>

@@ -1,11 +1,13 @@
 // The steps from a CSV file to a backtest. The URL names the pack once the import is complete.
 
-import { ActionError, Async, Button, Card, Empty, FileDrop } from "../../components/index.js";
+import { ActionError, Async, Button, Card, Empty, FileDrop, Notice } from "../../components/index.js";
 import { useMutation, useQuery } from "../../lib/hooks.js";
-import { consoleUrl } from "../../lib/links.js";
+import { consoleUrl, decisionsUrl } from "../../lib/links.js";
 import { readPack } from "../../lib/packs.js";
 import { refreshPolicies } from "../../lib/policies.js";
 import { useParams } from "../../lib/router.js";
+import { hasPermission } from "../../lib/session.js";
+import { DAY_MS, RETENTION_MS, iso } from "../../lib/totals.js";
 import { html, useEffect, useState } from "../../vendor/preact.js";
 import { Backtest, useBacktest } from "../release/backtest.js";
 import { useAnalysis } from "../release/job.js";
@@ -58,9 +60,30 @@ function Import({ target, onDone }) {
   <//>`}<//>`;
 }
 
+/** Links to the imported events. Old ones have no totals, so only the Decisions page can show them. */
+function HistoryLinks({ pack, comparison: { policy: name, after } }) {
+  const policy = `${pack}.${name}`;
+  const retainedMs = Date.now() - RETENTION_MS + DAY_MS;
+  const from = iso(Math.max(Date.parse(after.from), retainedMs));
+  const to = iso(Date.parse(after.to) + 1);
+  const chart = html`<${Button} href=${consoleUrl([], { policy, from, to })}>View history in Overview<//>`;
+
+  return html`<div class="row">
+    ${Date.parse(after.to) > retainedMs && chart}
+    <${Button} href=${decisionsUrl({ policy, from: "all" })}>Browse imported events<//>
+  </div>`;
+}
+
 function Results({ pack }) {
   const backtest = useBacktest(pack, pack.files, { isAutomatic: true, period: "all" });
-  return html`<${Backtest} pack=${pack.pack} backtest=${backtest} /><${TryIt} pack=${pack.pack} />`;
+  const caveat = html`<${Notice}>
+    If the rules were learned from these events, expect lower precision and recall on new ones.
+  <//>`;
+  const comparison = hasPermission("DECISIONS") && backtest.result?.policies[0];
+  return html`${comparison && html`<${HistoryLinks} pack=${pack.pack} comparison=${comparison} />`}
+    ${backtest.result?.policies.some(({ after }) => after.declined.frauds > 0) && caveat}
+    <${Backtest} pack=${pack.pack} backtest=${backtest} />
+    <${TryIt} pack=${pack.pack} />`;
 }
 
 export function Wizard({ onRestart }) {
