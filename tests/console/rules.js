@@ -262,10 +262,13 @@ const checks = {
     const { page, close } = await openRules("/orders");
     await press(page, link(page, "Suggest rules"));
     await page.getByRole("table", { name: "Suggested rules" }).waitFor();
-    await row(page, /phone.* \d+(\.\d)?% \([\d.]+%–[\d.]+%\)$/);
+
+    // The number of rules depends on the time of day at which the events start.
+    const someRow = (name) => page.getByRole("row", { name }).first().waitFor();
+    await someRow(/phone.* \d+(\.\d)?% \([\d.]+%–[\d.]+%\)$/);
     await checkAppearance(page, "rule-suggestions");
     await press(page, button(page, "Add to draft"));
-    await row(page, /phone.* New in draft/);
+    await someRow(/phone.* New in draft/);
     await saved(page);
     const draft = await server.get("/api/v1/packs/orders/drafts/default");
     assert.equal(draft.files["schema.sql"], files["schema.sql"]);
