@@ -66,7 +66,9 @@ fn project_is_rolled_out_and_back_on_three_nodes() {
     let first = build("first", text);
     let extended = text.replace(BALANCE, &format!("uses BIGINT DEFAULT 0 NOT NULL, {BALANCE}"));
     let second = build("second", &extended.replace("balance - amount", "balance - amount - amount"));
-    let swapped = text.replacen(CODE, "", 1).replace(BALANCE, &format!("{BALANCE} {CODE}"));
+
+    // The third needs another row layout, and cannot get it without changing the column order.
+    let swapped = extended.replacen(CODE, "", 1).replace(BALANCE, &format!("{BALANCE} {CODE}"));
     let reordered = build("reordered", &swapped);
 
     let mut cluster = Cluster::start(&Settings { program: first.clone(), ..Settings::default() });
