@@ -48,7 +48,8 @@ fn slow_arguments_do_not_delay_other_calls() {
 
     for reader in &mut readers {
         reader.canceler(&reader.key)();
-        assert_like(&reader.replies().join("; "), "E 57014: …client requested it…");
+        // The error has a position if the argument was being evaluated.
+        assert_like(&reader.replies().join("; "), "E 57014…client requested it…");
     }
 }
 
