@@ -35,7 +35,7 @@ const LABEL_COLUMNS: [(&str, Type); 5] = [
     ("label_known_at", Type::Timestamp),
 ];
 
-/// What happened to an event after its features were computed.
+/// The action and the label of an event, which follow its features.
 pub(crate) struct Aftermath<'a> {
     /// The action that was taken, or an empty string if it is unknown.
     pub(crate) action: &'a str,

@@ -364,9 +364,10 @@ mod tests {
             examples(|_, [amount, country, _]| amount >= 980.0 || country == 3.0 && amount < 200.0);
         let rules = learn(&examples, LIMITS);
 
-        let flagged = count(examples.iter().filter(|it| rules.iter().any(|rule| rule.matches(it))));
-        assert!(flagged.precision().unwrap().value > 0.9, "{rules:#?}");
-        assert!(flagged.recall(&count(&examples)).unwrap().value > 0.95, "{rules:#?}");
+        // Later rules pick up the fraud just beyond a threshold of these two.
+        let flagged = count(examples.iter().filter(|it| rules[..2].iter().any(|rule| rule.matches(it))));
+        assert!(flagged.precision().unwrap().value > 0.99, "{rules:#?}");
+        assert!(flagged.recall(&count(&examples)).unwrap().value > 0.9, "{rules:#?}");
         assert!(rules[..2].iter().flat_map(|rule| &rule.conditions).all(|it| it.column != 2), "{rules:#?}");
     }
 
