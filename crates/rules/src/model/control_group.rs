@@ -1,6 +1,6 @@
 //! The `[control]` section of a policy.
 
-/// The probability 1, in the unit of [`ControlGroup::per_million`].
+/// The probability 1, in parts per million.
 pub const MILLION: u32 = 1_000_000;
 
 /// The settings for letting a random share of the declines through, so that their outcomes can be observed.

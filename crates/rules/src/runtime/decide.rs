@@ -1,4 +1,4 @@
-//! Decides an event, whether a port, a PL/pgSQL procedure or a Rust procedure submitted it. [`decide`]
+//! Decides an event, whether a port, a PL/pgSQL procedure or a Rust procedure submitted it. `decide`
 //! evaluates the event against stored data, then writes the decision, the event row, the stream row and all
 //! side effects in the caller's transaction.
 
