@@ -216,6 +216,10 @@ fn taps_with_equal_times_are_paged_and_exported() {
     assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);
     assert_eq!(Vec::from_iter(export(&server, "admin", &range).iter().map(|row| &row[0])), ids);
     assert_eq!(search(&server, &format!("{range}&entity=7&limit=2"), "id").len(), 15);
+
+    // Totals go by the time of the decision.
+    let rows = totals(&server, "policy=entry_fraud");
+    assert_eq!(rows.as_array().unwrap().iter().map(|row| row["count"].as_u64().unwrap()).sum::<u64>(), 900);
 }
 
 #[test]

@@ -273,6 +273,19 @@ fn backtest_reproduces_past_decisions() {
     }
 }
 
+/// Removes the fields that depend on which events were actually stopped, and so have an unknown outcome.
+fn without_known_outcomes(performance: &Json) -> Json {
+    match performance {
+        Json::Array(items) => items.iter().map(without_known_outcomes).collect(),
+        Json::Object(fields) => {
+            let dependent = ["genuine", "unknown", "precision", "precision_interval"];
+            let others = fields.iter().filter(|(name, _)| !dependent.contains(&name.as_str()));
+            others.map(|(name, value)| (name.clone(), without_known_outcomes(value))).collect()
+        }
+        other => other.clone(),
+    }
+}
+
 #[test]
 fn backtest_matches_a_live_run_of_the_candidate() {
     let candidate = wallet_with(&[("50000", "20000"), ("heat = 70", "heat = 5"), ("\"1m\"", "\"5h\"")]);
@@ -284,15 +297,7 @@ fn backtest_matches_a_live_run_of_the_candidate() {
 
         let result = old.backtest(Some(&candidate), 0);
 
-        // The outcomes that are unknown depend on what actually happened, so only the matches must agree.
-        let matches = |performance: &Json| {
-            let rules = performance["rules"].as_array().unwrap().iter().chain([&performance["declined"]]);
-            let outcomes = performance["outcomes"].as_array().unwrap().iter();
-            let totals =
-                rules.chain(outcomes).map(|it| json!([it["rule"], it["hits"], it["decisions"], it["money"]]));
-            Vec::from_iter(totals)
-        };
-        assert_eq!(matches(&result["after"]), matches(&new.report()["all"]));
+        assert_eq!(without_known_outcomes(&result["after"]), without_known_outcomes(&new.report()["all"]));
 
         let [before, after] = [old, new].map(|harness| harness.0.table("spends").column::<String>("action"));
         let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();
