@@ -1,4 +1,4 @@
-//! Discretizes columns, so that one pass over the examples evaluates every condition on a column.
+//! Discretizes columns, so that a single scan of the examples evaluates every condition on a column.
 
 use crate::{
     estimates::Truth,

@@ -4,7 +4,7 @@ use super::{
     OptionStyle, PackOptions,
     profile::{FileProfile, MONEY, Profile, number},
 };
-use crate::names::snake_case;
+use crate::{names::snake_case, suggest::REVIEWS_DEFAULT};
 use anyhow::{Context, Result, bail, ensure};
 use tollgate_analysis::mapping::TIME_JOINER;
 use tollgate_schema::{
@@ -27,7 +27,6 @@ pub(super) const LABELS: &str = "is_fraud isfraud fraud fraudulent label chargeb
 const MEASURES: &str = "balance score rate ratio percent lat latitude lon long lng longitude distance";
 const DEVICES: &str = "device ip";
 const RECEIVERS: &str = "to dest destination target";
-const REVIEWS_DEFAULT: u32 = 100;
 pub(super) const LABEL_DELAY_DEFAULT_US: i64 = 7 * MICROS_PER_DAY;
 
 /// The number of distinct values from which a column can be a key without being named like one.

@@ -39,7 +39,7 @@ use wording::Phrase;
 
 const RULES_DEFAULT: usize = 10;
 const RULES_MAX: usize = 50;
-const REVIEWS_DEFAULT: u32 = 100;
+pub(crate) const REVIEWS_DEFAULT: u32 = 100;
 
 /// The share of the events that rules without labels may flag together.
 const OUTLIER_SHARE: f64 = 0.01;
