@@ -252,10 +252,8 @@ const checks = {
       return [`e${n}`, at, `c${n % 211}`, `${amount}.50`, channel, isFraud ? "1" : "0"];
     });
     // These few rows yield only rules for outliers, which miss most of the fraud.
-    const { files } = await server.post("/api/v1/packs/orders/generate", {
-      columns,
-      rows: rows.slice(0, 200),
-    });
+    const data = btoa([columns, ...rows.slice(0, 200)].join("\n"));
+    const { files } = await server.post("/api/v1/packs/orders/generate", { data });
     await server.post("/api/v1/packs/orders", { files });
     await server.post("/api/v1/packs/orders/policies/events/import", { columns, rows });
 

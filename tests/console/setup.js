@@ -146,25 +146,50 @@ const checks = {
     await close(["503"]);
   },
 
-  async "the encoding is detected from a byte order mark or the first non-ASCII character"() {
-    const { page, close } = await open(`${node.base}/console/setup`);
-    const found = await page.evaluate(async () => {
-      const { readCsv } = await import("/console/pages/setup/csv-reader.js");
-      const lastField = async (...parts) => {
-        const all = [];
-        for await (const { rows } of readCsv(new File(parts, "file.csv"))) all.push(...rows.slice(-1));
-        return all.at(-1).fields[1];
-      };
+  async "an old file without a header or with lines before it is read, and the Overview opens on its period"() {
+    const line = (n) => `2018-04-${10 + (n % 9)} 10:${10 + (n % 50)},K${n % 120},${n}.25\n`;
+    const lines = Array.from({ length: 300 }, (_, n) => line(n));
+    const empty = await support.tollgate({ keys: "compiled_schemas = false" });
+    const { page, close } = await open(`${empty.base}/console/setup`);
+    await upload(page, "old.csv", `Statement 2018\n${lines.join("")}`);
+    await row(page, /column_1 Event time column_2 Entity column_3 Amount/);
+    await page.getByText("come from all 300 rows").waitFor();
+    await page.getByLabel("Lines to skip").fill("11");
+    await page.getByText("come from all 290 rows").waitFor();
+    await button(page, "Create pack and backtest").click();
+    await page.getByText(/of 290 events would have been flagged/).waitFor();
 
-      // The reader's first chunk ends one byte after this text.
-      const ascii = `a,b\n${"1,2\n".repeat(2 ** 16 - 2)}33,`;
-      return [
-        await lastField(ascii, "€"),
-        await lastField(ascii, "caf", Uint8Array.of(0xe9)),
-        await lastField(Uint16Array.from("\ufeffa,b\n1,é", (character) => character.charCodeAt(0))),
-      ];
+    await page.goto(`${empty.base}/console/`);
+    await page.getByRole("link", { name: /^Imported 290/ }).waitFor();
+    await support.saveScreenshot(page, "overview-2018", true);
+    await page.goto(`${empty.base}/console/?from=-7d`);
+    await press(page, page.getByRole("link", { name: "Show all events" }));
+    await page.getByRole("link", { name: /^Imported 290/ }).waitFor();
+    await page.goto(`${empty.base}/console/decisions?from=all`);
+    await page.getByText("Includes 290 imported events.").waitFor();
+    await close(["503"]);
+  },
+
+  async "identical rows without an ID are separate events across batches"() {
+    const schema = "CREATE TABLE taps (card BIGINT NOT NULL, at TIMESTAMPTZ NOT NULL);";
+    const partitioning = "PARTITION TABLE taps ON COLUMN card; CREATE INDEX by_card ON taps (card, at);";
+    const policy = `policy = "taps"\n[event]\ntable = "taps"\ntime = "at"\n[entities]\nrider = "card"
+      [[rule]]\nname = "zero"\nwhen = "card == 0"\naction = "DECLINE"\n[otherwise]\naction = "APPROVE"`;
+    await node.post("/api/v1/packs/gates", {
+      files: { "schema.sql": schema + partitioning, "taps.toml": policy },
     });
-    assert.deepEqual(found, ["€", "café", "é"]);
+
+    const { page, close } = await open(`${node.base}/console/setup`);
+    const lines = Array.from({ length: 1200 }, (_, n) => `${n % 600},2020-01-01\n`);
+    const imported = await page.evaluate(
+      async (text) => {
+        const { importFile } = await import("/console/pages/setup/import.js");
+        const target = { pack: "gates", policy: "taps", file: new Blob([text]) };
+        return (await importFile(target, new AbortController().signal, () => {})).imported;
+      },
+      `card,at\n${lines.join("")}`,
+    );
+    assert.equal(imported, 1200);
     await close();
   },
 
@@ -189,26 +214,27 @@ const checks = {
     await close();
   },
 
-  async "a large file is parsed across chunks and its sample has the rare labels"() {
+  async "a large file is read in chunks, with or without compression"() {
     const { page, close } = await open(`${node.base}/console/setup`);
     const found = await page.evaluate(async () => {
-      const { readCsv } = await import("/console/pages/setup/csv-reader.js");
-      const { readSample } = await import("/console/pages/setup/sample.js");
-      const note = (n) => `é"${"\r\n,".repeat(n % 5)}${'€"'.repeat(20)}`;
-      const line = (n) => `${n},"${note(n).replaceAll('"', '""')}",${n === 19_997 ? "fraud" : "ok"}\r\n`;
-      const lines = Array.from({ length: 20_000 }, (_, n) => (n === 50 ? '50,"stray,ok\r\n' : line(n)));
-      const [file, wrong] = [new File(["n,note,label\r\n", lines.join("")], "large.csv"), []];
-      for await (const { rows } of readCsv(file)) {
-        wrong.push(...rows.filter(({ error, fields }) => error || fields[1] !== note(fields[0])));
-      }
-      const { rows, total } = await readSample(file, () => {});
-      const labels = [...new Set(rows.map((fields) => fields[2]))];
-      return { wrong: wrong.map(({ line }) => line), total, labels, isBounded: rows.length < 7000 };
+      const { post } = await import("/console/lib/http.js");
+      const { readRows } = await import("/console/pages/setup/file.js");
+      const note = (n) => `é"${"\r\n,".repeat(n % 5)}${'€"'.repeat(200)}`;
+      const lines = Array.from({ length: 2500 }, (_, n) => `${n},"${note(n).replaceAll('"', '""')}"\r\n`);
+      const plain = new Blob(["n,note\r\n", lines.join("")]);
+      const compressed = await new Response(plain.stream().pipeThrough(new CompressionStream("gzip"))).blob();
+
+      const read = async (file) => {
+        const chunks = await Array.fromAsync(readRows(file, {}, post));
+        const rows = chunks.flatMap((chunk) => chunk.rows);
+        return [chunks.length, rows.filter(({ fields }, n) => fields.join() === `${n},${note(n)}`).length];
+      };
+      return [await read(plain), await read(compressed)];
     });
-    assert.deepEqual(found, { wrong: [152], total: 20_000, labels: ["ok", "fraud"], isBounded: true });
+    assert.deepEqual(found, Array(2).fill([3, 2500]));
     await upload(page, "book.csv", "PK\x03\x04\0\0");
-    await page.getByRole("alert").getByText("This is not a CSV file.").waitFor();
-    await close();
+    await page.getByRole("alert").getByText("not a CSV file").waitFor();
+    await close(["422"]);
   },
 
   async "the page shows loading and error states"() {

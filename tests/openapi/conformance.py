@@ -1,5 +1,6 @@
 """Validates openapi.json, and then validates real requests and responses against it."""
 
+import base64
 import hashlib
 import json
 import os
@@ -88,12 +89,16 @@ send("post", LEDGER + "/{holder}/appeal", {"reason": "test"})
 send("post", POLICY + "/suppress", {"holder": "w", "lasts": "1d", "reason": "test"})
 send("post", POLICY + "/labels", {"labels": [["s0", "fraud"], ["unknown", "fraud"]]})
 send("post", POLICY + "/import", {"columns": ["wallet_id", "spend_id", "cents", "at"], "rows": [["w", "i", 1, None]]})
+CSV = base64.b64encode(b"at,amount\n2026-01-01,5\n2026-01-02,\nshort").decode()
+send("post", "csv/rows", {"data": CSV, "format": {"separator": "comma"}})
+send("post", PACK + "/generate", {"data": CSV})
 send("get", POLICY + "/links", query={"entity": "wallet", "key": "w", "via": "device"})
 send("get", "entities/types")
 for action, status in [("block", 200), ("allow", 409), ("reset", 200)]:
     send("post", f"entities/{action}", {"entities": [{"type": "user", "key": "u"}]}, status=status)
 for path in ["entities", "entities/events", "entities/links"]:
     send("get", path, query={"type": "wallet", "key": "w"})
+send("get", "decisions/groups", query={"by": "user_id", "where": "merchant_id!=null"})
 send("get", "streams/{name}", name="wallet_alerts")
 send("post", "roles/{name}", {"grants": ["SQLREAD"]}, name="readers")
 send("post", "users/{name}", {"roles": ["readers"]}, name="bob")
@@ -101,6 +106,7 @@ for path in [
     *"health status exports streams admin/backup session users roles api-keys audit packs lists casework".split(),
     *"decisions decisions/summary decisions/totals decisions/{id} decisions/about/{key}".split(),
     *[LEDGER, LEDGER + "/{holder}", POLICY + "/suppressions", POLICY + "/reviews"],
+    *["decisions/drift", POLICY + "/drift"],
 ]:
     send("get", path)
 send("post", POLICY + "/reviews", {"id": "s3", "state": "claimed"})

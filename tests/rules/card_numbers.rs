@@ -336,6 +336,7 @@ fn token_of_another_database_is_rejected_on_every_port() {
         deploy(&server, "shop", &[("schema.sql", SCHEMA), ("pay.toml", &policy)], None).body,
         get("decisions/about/"),
         get("decisions?entity="),
+        get("decisions?where=card="),
         get("entities?type=holder&key="),
     ];
     assert!(
@@ -423,8 +424,9 @@ fn generated_pack_tokenizes_numbers_and_discards_security_codes() {
     let server = start();
     let postgres = PostgresClient::connect(server.postgres);
     let mut clients = Clients { server, postgres };
+    let file = crate::support::event_files::as_file(&sample);
     let generated: Json =
-        serde_json::from_str(&clients.post("/api/v1/packs/new/generate", &sample, 200)).unwrap();
+        serde_json::from_str(&clients.post("/api/v1/packs/new/generate", &file, 200)).unwrap();
     let files = generated["files"].as_object().expect("files").iter();
     let files = Vec::from_iter(files.map(|(name, text)| (name.as_str(), text.as_str().expect("text"))));
 

@@ -225,7 +225,7 @@ fn problems_in_event_files_are_reported() {
     let header = "id,at,customer_id,cents";
     let row = "p,2026-03-02,1,900";
     for (file, options, code, expected) in [
-        (String::new(), "", 1, "e.csv is empty"),
+        (String::new(), "", 1, "e.csv: the file is empty"),
         (header.to_string(), "", 1, "there are no events"),
         (format!("{header}\n{row}"), " --since 2026-03-03", 1, "has events from 2026-03-02"),
         (format!("{header}\n{row}"), " --map cent=x", 1, "did you mean cents?"),

@@ -6,6 +6,7 @@ pub(crate) mod avro;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod documents;
+pub(crate) mod event_files;
 pub(crate) mod faults;
 pub(crate) mod files;
 pub(crate) mod http;

@@ -1,6 +1,6 @@
 //! Generating a pack over HTTP, running its tests, and listing the changed decisions of a backtest.
 
-use crate::support::{Server, Settings, cluster::Cluster, security::*};
+use crate::support::{Server, Settings, cluster::Cluster, event_files::as_file, security::*};
 use serde_json::{Value as Json, json};
 
 const PACK: &str = "/api/v1/packs/store";
@@ -33,7 +33,7 @@ fn status(server: &Server, path: &str) -> u16 {
 
 /// Deploys a generated pack and imports its sample. Returns a draft that reviews amounts over 9.
 fn set_up(server: &Server, count: u32) -> Json {
-    let mut files = post(server, "/generate", &sample(count))["files"].take();
+    let mut files = post(server, "/generate", &as_file(&sample(count)))["files"].take();
 
     // Replace the learned rules, which follow the list rules, with a known one.
     let policy = files["events.toml"].as_str().unwrap();
@@ -112,7 +112,8 @@ fn lists_every_change_from_the_active_version() {
         ("GET", format!("{path}.csv"), json!({})),
         ("POST", format!("{PACK}/test"), json!({ "files": files })),
         ("GET", format!("{PACK}/rulesets/1/tests"), json!({})),
-        ("POST", format!("{PACK}/generate"), sample(20)),
+        ("POST", format!("{PACK}/generate"), as_file(&sample(20))),
+        ("POST", "/api/v1/csv/rows".to_owned(), as_file(&sample(20))),
     ] {
         let send = |name| server.request(&user(name), method, &path, &body.to_string()).unwrap().status;
         assert_eq!(["viewer", "author"].map(send), [403, 200], "{path}");
@@ -148,9 +149,40 @@ fn works_through_a_follower_and_after_a_failover() {
 }
 
 #[test]
+fn old_imports_are_counted_per_hour_and_apart_from_evaluated_events() {
+    let server = Server::start();
+    set_up(&server, 100);
+
+    let totals = |from: &str| {
+        let range = format!("from=2017-07-14T{from}:00Z&to=2017-07-15T00:00:00Z");
+        administer(&server, "GET", &format!("/api/v1/decisions/totals?{range}&interval=1h"), &json!({}))
+    };
+    let hourly = totals("02:00");
+    let counts = hourly["rows"].as_array().unwrap().iter().map(|row| [&row["count"], &row["imported"]]);
+    assert_eq!(json!(Vec::from_iter(counts)), json!([[20, 20], [60, 60], [20, 20]]));
+    assert_eq!(hourly["complete"], true);
+    assert_eq!(totals("02:30")["complete"], false);
+}
+
+#[test]
+fn only_generation_accepts_a_large_file() {
+    let server = Server::start();
+    let row =
+        |number: u32| json!([(1_500_000_000 + number).to_string(), number.to_string(), "x".repeat(50_000)]);
+    let rows = Vec::from_iter((0..40).map(row));
+    let mut body = as_file(&json!({ "columns": ["at", "amount", "note"], "rows": rows }));
+    body["is_partial"] = true.into();
+
+    let generated = post(&server, "/generate", &body);
+    assert_eq!((&generated["rows"], &generated["is_partial"]), (&json!(40), &json!(true)));
+    let reply = server.request(&server.credentials, "POST", "/api/v1/csv/rows", &body.to_string()).unwrap();
+    assert_eq!(reply.status, 413);
+}
+
+#[test]
 fn a_generation_problem_names_the_field_and_keeps_the_preview() {
     let server = Server::start();
-    let mut body = sample(20);
+    let mut body = as_file(&sample(20));
     let taken = administer(&server, "POST", "/api/v1/packs/card/generate", &body);
     assert_eq!(taken["problem"], "table card_events already exists; choose another pack name");
 

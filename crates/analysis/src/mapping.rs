@@ -21,7 +21,7 @@ use tollgate_schema::{
     value::{Value, check_text_length, convert},
 };
 
-/// The pseudocolumn that generates IDs for a file without any.
+/// The pseudocolumn that generates IDs, or times in the order of the rows, for a file without any.
 pub const ROW_ID: &str = "#row";
 
 /// The separator of the headers of a time that is split across columns, as in `Date + Time`.
@@ -29,6 +29,9 @@ pub const TIME_JOINER: &str = " + ";
 
 /// The start of a time column that counts from an arbitrary start: 2000-01-01.
 const ORIGIN_US: i64 = 946_684_800_000_000;
+
+/// The default time between rows that have none. At this rate, 100 reviews per day are about 1% of the events.
+pub const ROW_INTERVAL_US: i64 = 10_000_000;
 
 const COLUMNS_MAX: usize = 10_000;
 const NULLS_MAX: usize = 32;
@@ -53,7 +56,7 @@ pub struct PastEvent<'r> {
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Column(usize, Conversion),
-    /// The event time, which several columns hold together.
+    /// The event time, which several columns hold together, or which follows from the row number.
     TimeParts,
     RowId,
     Absent,
@@ -73,6 +76,8 @@ pub struct ColumnMapping {
     time_column: Option<usize>,
     /// The columns of the date, followed by that of the time of day, if the event time is split.
     time_parts: Vec<usize>,
+    /// Whether the event time follows from the row number.
+    has_row_times: bool,
     /// The columns that hold numbers instead of text, to which the number format does not apply.
     numeric_columns: Vec<usize>,
     label: Option<(usize, Type)>,
@@ -340,12 +345,14 @@ impl ColumnMapping {
         let time = event.names[event.time].as_str();
         let time_field = event.fields().iter().position(|field| field.name == time);
         let time_parts = header.time_parts(time)?;
+        let has_row_times = options.columns.get(time).is_some_and(|header| header == ROW_ID);
+        let is_derived = has_row_times || !time_parts.is_empty();
         let mut fields = Vec::new();
         let mut missing = Vec::new();
         let mut guarded = Vec::new();
 
         for (position, field) in event.fields().iter().enumerate() {
-            let is_split = time_field == Some(position) && !time_parts.is_empty();
+            let is_split = time_field == Some(position) && is_derived;
             fields.push(if is_split { Origin::TimeParts } else { header.origin(policy, position)? });
             if matches!(fields[position], Origin::Absent) {
                 missing.push((field.name.as_str(), !field.nullable || time_field == Some(position)));
@@ -357,7 +364,7 @@ impl ColumnMapping {
             }
         }
 
-        let needs_time = !event.is_time_given && time_parts.is_empty();
+        let needs_time = !event.is_time_given && !is_derived;
         let time_column = if needs_time { header.column_for(time)? } else { None };
         if needs_time && time_column.is_none() {
             missing.push((time, true));
@@ -420,6 +427,7 @@ impl ColumnMapping {
             time_field,
             time_column,
             time_parts,
+            has_row_times,
             numeric_columns: Vec::new(),
             label,
             label_time,
@@ -467,7 +475,12 @@ impl ColumnMapping {
             column.and_then(text_in).filter(|(_, text)| !is_null_marker(text)).map(time).transpose()
         };
 
-        let split_us = self.split_time(cell).map_err(|(column, reason)| invalid(column, reason))?;
+        let split_us = if self.has_row_times {
+            let interval_us = self.options.time_unit_us.unwrap_or(ROW_INTERVAL_US);
+            Some(time_after_origin(number as f64, interval_us))
+        } else {
+            self.split_time(cell).map_err(|(column, reason)| invalid(column, reason))?
+        };
 
         buffer.clear();
         for (origin, field) in self.fields.iter().zip(event.fields()) {
@@ -543,6 +556,11 @@ impl ColumnMapping {
     ) -> Result<Value, String> {
         let format = self.options.number_format.filter(|_| !self.numeric_columns.contains(&column));
         let format = format.unwrap_or_default();
+
+        // Some exports pad every cell, including the empty ones.
+        let is_text = matches!(field.column_type, Type::Varchar { .. });
+        let text = text.filter(|text| is_text || !text.trim_start().is_empty());
+
         let is_number =
             field.column_type.is_integer() || matches!(field.column_type, Type::Decimal | Type::Float);
         let plain =
@@ -556,9 +574,7 @@ impl ColumnMapping {
 
         match (text, conversion) {
             (None, Conversion::Value | Conversion::Round) => Ok(Value::Null),
-            (Some(text), Conversion::Value | Conversion::Round)
-                if is_null_marker(text) && !matches!(field.column_type, Type::Varchar { .. }) =>
-            {
+            (Some(text), Conversion::Value | Conversion::Round) if is_null_marker(text) && !is_text => {
                 Ok(Value::Null)
             }
             (Some(text), Conversion::Value) if field.column_type == Type::Timestamp => {
@@ -601,7 +617,7 @@ impl ColumnMapping {
             && let Ok(count) = count.parse::<f64>()
             && count.is_finite()
         {
-            return Ok(ORIGIN_US + ((count * unit_us as f64) as i64).clamp(i64::MIN / 4, i64::MAX / 4));
+            return Ok(time_after_origin(count, unit_us));
         }
 
         let formatted = self.options.time_format.as_ref().and_then(|format| parse_with(format, text));
@@ -611,6 +627,10 @@ impl ColumnMapping {
             )
         })
     }
+}
+
+fn time_after_origin(count: f64, unit_us: i64) -> i64 {
+    ORIGIN_US + ((count * unit_us as f64) as i64).clamp(i64::MIN / 4, i64::MAX / 4)
 }
 
 /// Returns whether `text` is a common spelling of NULL. In a string column, it is an ordinary value

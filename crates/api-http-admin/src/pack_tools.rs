@@ -1,4 +1,4 @@
-//! Endpoints that generate a pack from sample events and that read and run a pack's tests.
+//! Endpoints that generate a pack from a file of events and that read and run a pack's tests.
 
 use crate::{
     AppState,
@@ -9,15 +9,39 @@ use crate::{
 };
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use tollgate_analysis::Unobserved;
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+use tollgate_analysis::Progress;
 use tollgate_api_http::{
-    route,
+    budget, csv_rows, route,
     routing::{Idempotency, Routes},
 };
 use tollgate_authoring::scaffold::{self, ColumnProfile, FileProfile, PackOptions, Row, Source};
+use tollgate_formats::csv::{FileFormat, FileSample, ReadError};
 use tollgate_node::calls::models;
+use tollgate_procedures::Abort;
 use tollgate_services::rules::{deployment::version, pack_tests};
 use utoipa::ToSchema;
+
+/// The size of a request with 16 MiB in Base64.
+const GENERATE_BODY_BYTES_MAX: usize = 22 << 20;
+
+/// The limits of the part of a file that is used, after decompression.
+const SAMPLE_BYTES_MAX: usize = 64 << 20;
+const SAMPLE_BYTES_MIN: usize = 1 << 20;
+const SAMPLE_ROWS_MAX: usize = 1_000_000;
+
+const GZIP_RATIO_MAX: usize = 1032;
+
+/// Estimates of the memory that learning needs.
+const MEMORY_PER_BYTE: usize = 3;
+const MEMORY_PER_FIELD: usize = 16;
+const MEMORY_PER_ROW: usize = 500;
 
 const COLUMNS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
@@ -33,7 +57,9 @@ pub(crate) fn routes() -> Routes {
             Leader,
             Retry,
             reads_rows = false,
-            idempotency = Idempotency::Inherent
+            idempotency = Idempotency::Inherent,
+            is_long_running = true,
+            body_bytes_max = GENERATE_BODY_BYTES_MAX
         ),
         route!(
             test_pack,
@@ -55,50 +81,100 @@ fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// A sample of a file of past events.
+/// A CSV file of past events, or its beginning.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct EventSample {
-    /// The file's header, with up to 1,000 columns.
-    columns: Vec<String>,
-    /// The text of each field. An empty string is NULL.
-    rows: Vec<Vec<String>>,
+struct GenerateRequest {
+    /// Up to 16 MiB in Base64, optionally compressed with gzip.
+    data: String,
+    /// Whether the file continues after these bytes.
+    #[serde(default)]
+    is_partial: bool,
+    #[serde(default)]
+    format: FileFormat,
     #[serde(default)]
     options: PackOptions,
 }
 
+/// The events to learn from. Dropping any clone cancels the work.
+#[derive(Clone)]
+struct EventSample {
+    file: Arc<FileSample>,
+    headers: Vec<String>,
+    is_canceled: Arc<AtomicBool>,
+}
+
 impl Source for EventSample {
     fn headers(&self) -> &[String] {
-        &self.columns
+        &self.headers
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> anyhow::Result<u64> {
-        let mut malformed = 0;
-        for row in &self.rows {
-            if row.len() != self.columns.len() {
-                malformed += 1;
-            } else if !visit(&|index| {
-                Some(row[index].as_str()).filter(|text| !text.is_empty() && *text != "\\N")
-            }) {
-                break;
-            }
-        }
-
-        Ok(malformed)
+        let is_canceled = || self.is_canceled.load(Ordering::Relaxed);
+        Ok(self.file.scan(&mut |row| !is_canceled() && visit(&|column| row.cell(column)))?)
     }
 }
 
-impl EventSample {
-    fn check_sizes(&self) -> Result<()> {
+impl Progress for EventSample {
+    fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+    fn advance(&mut self, _: u64) -> Result<(), Abort> {
+        if self.is_canceled.load(Ordering::Relaxed) {
+            return Err(Abort::user("the client closed the connection"));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for EventSample {
+    fn drop(&mut self) {
+        self.is_canceled.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Decodes as much of the file as the limits and the free request memory allow, and reserves the memory for
+/// learning from it. Also returns its format.
+fn read_sample(request: &GenerateRequest) -> Result<(EventSample, FileFormat)> {
+    let unreadable = |error: ReadError| ApiError::parameter("data", error.to_string());
+    let reserve = |bytes: usize| budget::reserve_request(request.data.len() * 2 + bytes);
+
+    // The buffer for decompression grows by doubling.
+    let mut bytes_max = (request.data.len() * GZIP_RATIO_MAX).min(SAMPLE_BYTES_MAX);
+    while bytes_max > SAMPLE_BYTES_MIN && reserve(2 * bytes_max).is_err() {
+        bytes_max /= 2;
+    }
+
+    let data = csv_rows::file_bytes(&request.data)?;
+    let mut file =
+        FileSample::new(data, request.is_partial, request.format, bytes_max).map_err(unreadable)?;
+    loop {
+        let (rows, fields) = file.size();
+        let bytes = file.bytes();
+        if rows <= SAMPLE_ROWS_MAX {
+            match reserve(bytes * MEMORY_PER_BYTE + fields * MEMORY_PER_FIELD + rows * MEMORY_PER_ROW) {
+                Ok(()) => break,
+                Err(error) if bytes <= SAMPLE_BYTES_MIN => return Err(error.into()),
+                Err(_) => {}
+            }
+        }
+        file.truncate(bytes / 4 * 3);
+    }
+
+    let (headers, format) = file.header().map_err(unreadable)?;
+    Ok((EventSample { file: Arc::new(file), headers, is_canceled: Arc::default() }, format))
+}
+
+impl GenerateRequest {
+    fn check_sizes(&self, headers: &[String]) -> Result<()> {
         let PackOptions { entities, fraud, time_format, .. } = &self.options;
         for (field, names, limit) in [
-            ("columns", &self.columns[..], COLUMNS_MAX),
+            ("data", headers, COLUMNS_MAX),
             ("options.entities", entities.as_deref().unwrap_or_default(), CHOICES_MAX),
             ("options.fraud", &fraud[..], CHOICES_MAX),
             ("options.time_format", time_format.as_slice(), 1),
         ] {
             if names.len() > limit || names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
-                let reason = format!("send at most {limit}, of up to {NAME_BYTES_MAX} bytes each");
+                let reason = format!("send at most {limit} names, of up to {NAME_BYTES_MAX} bytes each");
                 return Err(ApiError::parameter(field, reason));
             }
         }
@@ -114,9 +190,15 @@ impl EventSample {
     }
 }
 
-/// A pack that was generated from a sample.
+/// A pack that was generated from a file.
 #[derive(Default, Serialize, ToSchema)]
 struct GeneratedPack {
+    /// The given and detected format.
+    format: FileFormat,
+    /// The number of well-formed rows that were used.
+    rows: u64,
+    /// Whether these are only the first rows of the file.
+    is_partial: bool,
     columns: Vec<ColumnProfile>,
     /// The given and guessed options. Null if there is a `problem`.
     options: Option<PackOptions>,
@@ -128,38 +210,41 @@ struct GeneratedPack {
     problem: Option<String>,
 }
 
-/// Generate a pack from sample events
+/// Generate a pack from a file of events
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/generate",
     tag = "packs",
     params(("pack" = String, Path, description = "The name of the new pack.")),
-    request_body = EventSample,
+    request_body = GenerateRequest,
     responses((status = 200, description = "The columns, and the files or a problem.", body = GeneratedPack)),
 )]
 async fn generate_pack(
     State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(sample): JsonBody<EventSample>,
+    JsonBody(request): JsonBody<GenerateRequest>,
 ) -> Result<Json<GeneratedPack>> {
     check_name(&name)?;
-    sample.check_sizes()?;
+    budget::offload_handler().await;
+    let (sample, format) = read_sample(&request)?;
+    request.check_sizes(&sample.headers)?;
 
     let table = scaffold::table_name(&name);
     let is_taken =
         context.router.registry().catalog().find(&table).is_some() && deployed_pack(&context, &name).is_err();
 
-    let generated = analyze(move || {
-        let profile = FileProfile::read(&sample, &sample.options)?;
-        let mut response = GeneratedPack { columns: profile.describe(), ..GeneratedPack::default() };
-        match scaffold::generate(
-            &name,
-            &sample,
-            profile,
-            &sample.options,
-            &(i64::MIN..i64::MAX),
-            &mut Unobserved,
-        ) {
+    let source = sample.clone();
+    let options = request.options;
+    let mut work = pin!(analyze(move || {
+        let mut response = GeneratedPack { format, is_partial: source.file.is_partial, ..Default::default() };
+        let mut progress = source.clone();
+        let generated = FileProfile::read(&source, &options).and_then(|profile| {
+            response.rows = profile.rows;
+            response.columns = profile.describe();
+            scaffold::generate(&name, &source, profile, &options, &(i64::MIN..i64::MAX), &mut progress)
+        });
+
+        match generated {
             Ok(_) if is_taken => {
                 response.problem = Some(format!("table {table} already exists; choose another pack name"));
             }
@@ -170,11 +255,17 @@ async fn generate_pack(
             }
             Err(error) => response.problem = Some(error.to_string()),
         }
+        response
+    }));
 
-        anyhow::Ok(response)
-    });
+    tokio::select! {
+        response = &mut work => return response.map(Json),
+        () = budget::client_disconnected() => drop(sample),
+    }
 
-    generated.await?.map(Json).map_err(|error| ApiError::malformed(error.to_string()))
+    // The memory stays reserved until the work has stopped.
+    work.await?;
+    Err(ApiError::malformed("the client closed the connection; keep it open until the response arrives"))
 }
 
 /// A version of a pack to test.

@@ -16,7 +16,7 @@ use tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX;
 
 /// Returns the declared length of a body, or the limit if it is chunked.
 pub(crate) fn length_max(body: &Body) -> usize {
-    body.size_hint().upper().and_then(|bytes| bytes.try_into().ok()).unwrap_or(limits::HTTP_BODY_BYTES_MAX)
+    body.size_hint().upper().and_then(|bytes| bytes.try_into().ok()).unwrap_or_else(budget::body_bytes_max)
 }
 
 /// Reads the whole body, and reserves memory for it and for its decoded form.
@@ -32,7 +32,10 @@ pub(crate) async fn read(body: Body) -> Result<Vec<u8>> {
 
 /// Reads the whole body without reserving memory to decode it.
 pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>> {
-    let timeout = Duration::from_millis(limits::HTTP_BODY_MAX_MS);
+    // A route that accepts larger bodies requires no higher transfer rate.
+    let bytes = length_max(&body).min(budget::body_bytes_max());
+    let periods = bytes.div_ceil(limits::HTTP_BODY_BYTES_MAX).max(1);
+    let timeout = Duration::from_millis(limits::HTTP_BODY_MAX_MS * periods as u64);
     let read = tokio::time::timeout(timeout, read_frames(&mut body)).await.map_err(|_| {
         let text = format!("timed out after {} s waiting for the request body", timeout.as_secs());
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
@@ -45,11 +48,12 @@ pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>> {
 }
 
 async fn read_frames(body: &mut Body) -> Result<Vec<u8>> {
+    let limit = budget::body_bytes_max();
     let check_length = |length: u64| {
-        if length <= limits::HTTP_BODY_BYTES_MAX as u64 {
+        if length <= limit as u64 {
             return Ok(());
         }
-        let text = format!("request body exceeds the limit of {} bytes", limits::HTTP_BODY_BYTES_MAX);
+        let text = format!("request body exceeds the limit of {limit} bytes");
         Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text))
     };
 

@@ -21,6 +21,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll, ready},
 };
+use tollgate_config::limits::HTTP_BODY_BYTES_MAX;
 use tollgate_sys::{
     memory_pool::{OutOfMemory, Reservation, SMALL_REQUEST_BYTES_MAX},
     offload,
@@ -39,16 +40,17 @@ pub(crate) struct Budget {
     request: Reservation,
     response: Reservation,
     is_read_only: bool,
+    body_bytes_max: usize,
     /// Whether the rest of the handler runs on worker threads.
     is_offloaded: bool,
 }
 
 impl Budget {
     /// Creates the budget of a request that is not authenticated yet.
-    pub(crate) fn new(connection: Arc<ConnectionState>, is_read_only: bool) -> Budget {
+    pub(crate) fn new(connection: Arc<ConnectionState>, is_read_only: bool, body_bytes_max: usize) -> Budget {
         let request = connection.pool.unauthenticated_reservation();
         let response = connection.pool.unauthenticated_reservation();
-        Budget { connection, request, response, is_read_only, is_offloaded: false }
+        Budget { connection, request, response, is_read_only, body_bytes_max, is_offloaded: false }
     }
 
     /// Runs a handler under this budget. The response stays charged until the client has received it.
@@ -113,6 +115,11 @@ pub(crate) fn set_read_only(is_read_only: bool) {
     with(|budget| budget.is_read_only = is_read_only);
 }
 
+/// Returns the size limit of the request body.
+pub(crate) fn body_bytes_max() -> usize {
+    with(|budget| budget.body_bytes_max).unwrap_or(HTTP_BODY_BYTES_MAX)
+}
+
 /// Moves the rest of the handler off the network thread.
 pub async fn offload_handler() {
     with(|budget| budget.is_offloaded = true);
@@ -120,7 +127,7 @@ pub async fn offload_handler() {
 }
 
 /// Ensures that at least `bytes` are reserved for the request until its handler returns.
-pub(crate) fn reserve_request(bytes: usize) -> Result<(), OutOfMemory> {
+pub fn reserve_request(bytes: usize) -> Result<(), OutOfMemory> {
     with(|budget| budget.request.try_resize(bytes.max(budget.request.bytes()))).unwrap_or(Ok(()))
 }
 
@@ -135,7 +142,7 @@ pub(crate) fn charge_response(bytes: usize) {
 }
 
 /// Completes once the client has closed its connection.
-pub(crate) async fn client_disconnected() {
+pub async fn client_disconnected() {
     match with(|budget| budget.connection.disconnect) {
         Some(disconnect) => disconnect.wait().await,
         None => std::future::pending().await,

@@ -132,7 +132,7 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         let is_operator_slot = slot.is_reserved();
         let route = service.handlers.routes.find(request.method(), request.uri().path());
         let is_allowed = !is_operator_slot || route.properties.is_for_operators;
-        let budget = Budget::new(state.clone(), request.method().is_safe());
+        let budget = Budget::new(state.clone(), request.method().is_safe(), route.properties.body_bytes_max);
 
         async move {
             let relayed = if is_relayed { relay::client_identity(request.headers()) } else { None };

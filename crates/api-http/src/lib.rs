@@ -14,6 +14,7 @@ mod call;
 mod connection;
 pub mod console;
 mod context;
+pub mod csv_rows;
 pub mod error;
 mod handlers;
 pub mod import;
@@ -79,6 +80,7 @@ pub fn routes(
     table.add(context, sql::routes());
     table.add(context, streams::routes());
     table.add(context, import::routes());
+    table.add(context, csv_rows::routes());
     table.add(context, mcp::routes());
     table.add(context, search::routes());
     table.add(context, lists::routes());

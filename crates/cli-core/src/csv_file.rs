@@ -1,9 +1,6 @@
 //! Selects and validates the columns of uploaded list and label files, and batches their rows.
 
-use crate::{
-    csv_reader::{self, Record, Records},
-    output::progress_bar,
-};
+use crate::output::progress_bar;
 use anyhow::{Context, Result, bail, ensure};
 use csv::ByteRecord;
 use std::{
@@ -11,6 +8,7 @@ use std::{
     io::{BufRead, BufReader},
     path::Path,
 };
+use tollgate_formats::csv::{Record, Records, first_record, skip_byte_order_mark};
 
 /// Lines per request. For a list, each request is one transaction that blocks all partitions.
 const BATCH_LINES: usize = 400;
@@ -35,9 +33,8 @@ impl Columns {
     /// the requested column names but another supported separator does, returns the other separator.
     fn separator(&self, beginning: &[u8]) -> u8 {
         let first = first_separator(beginning);
-        let fits = |separator: &u8| {
-            self.indexes(csv_reader::first_record(beginning, *separator).as_byte_record()).is_ok()
-        };
+        let fits =
+            |separator: &u8| self.indexes(first_record(beginning, *separator).as_byte_record()).is_ok();
 
         match self {
             Columns::Headings(_) => [first].into_iter().chain(SEPARATORS).find(fits).unwrap_or(first),
@@ -99,7 +96,7 @@ fn read(
     mut send: impl FnMut(&[Line]) -> Result<()>,
 ) -> Result<()> {
     let has_headings = matches!(columns, Columns::Headings(_));
-    csv_reader::skip_byte_order_mark(&mut file)?;
+    skip_byte_order_mark(&mut file)?;
     let separator = columns.separator(file.fill_buf()?);
     let mut reader = Records::new(file, separator);
 

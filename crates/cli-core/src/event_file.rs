@@ -2,26 +2,70 @@
 //! `export` have in common.
 
 use crate::{
-    encoding::{self, TextEncoding},
     load::{
         DataFile,
         progress::Progress,
         rejects::{self, Rejects},
     },
     options,
-    output::{counted, grouped, sanitized},
+    output::{counted, grouped, print_warning, sanitized},
 };
 use anyhow::{Context, Result, ensure};
-use clap::Args;
+use clap::{Args, builder::BoolishValueParser};
 use std::path::{Path, PathBuf};
+use tollgate_formats::csv::{FileFormat, Separator, TextEncoding};
 use tollgate_rules::model::{ImportDefaults, NumberFormat};
 use tollgate_schema::duration;
 
 /// The number of rows between progress updates.
 const PROGRESS_ROWS: u64 = 4096;
 
+/// The options that override the detected format of a CSV file.
+#[derive(Args)]
+pub struct CsvOptions {
+    /// Encoding of a CSV file, such as shift_jis [default: UTF-8, UTF-16 or Windows-1252, as detected]
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<TextEncoding>,
+    /// Field separator: comma, semicolon, pipe, tab or space [default: detected]
+    #[arg(long, value_name = "NAME")]
+    separator: Option<Separator>,
+    /// Number of lines before the header [default: detected]
+    #[arg(long, value_name = "N")]
+    skip: Option<u32>,
+    /// Whether the file has a header; if not, its columns are `column_1` and so on [default: detected]
+    #[arg(long, value_name = "yes|no", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    header: Option<bool>,
+}
+
+impl CsvOptions {
+    pub fn format(&self) -> FileFormat {
+        FileFormat {
+            encoding: self.encoding,
+            separator: self.separator,
+            skip: self.skip,
+            header: self.header,
+        }
+    }
+}
+
+/// Returns the name and value of each option that `format` sets.
+pub fn format_options(format: &FileFormat) -> Vec<(&'static str, String)> {
+    let all = [
+        ("encoding", format.encoding.map(String::from)),
+        ("separator", format.separator.map(|separator| separator.to_string())),
+        ("skip", format.skip.map(|lines| lines.to_string())),
+        ("header", format.header.map(|is_present| if is_present { "yes" } else { "no" }.to_owned())),
+    ];
+    all.into_iter().filter_map(|(option, value)| Some((option, value?))).collect()
+}
+
 /// The options for reading event files. They override the policy's `[import]` section.
 #[derive(Args)]
+// clap leaves the group of a struct empty if it flattens another.
+#[group(args = [
+    "label_column", "label_time", "label_delay", "time_format", "time_unit", "number_format", "null",
+    "encoding", "separator", "skip", "header", "map", "rejects",
+])]
 pub struct FileOptions {
     /// File column with each event's label [default: the policy's label column]
     #[arg(long, value_name = "COLUMN")]
@@ -44,9 +88,8 @@ pub struct FileOptions {
     /// Text that means NULL in every column; can be repeated
     #[arg(long, value_name = "TEXT")]
     null: Vec<String>,
-    /// Encoding of a CSV file, such as shift_jis [default: UTF-8, UTF-16 or Windows-1252, as detected]
-    #[arg(long, value_name = "NAME", value_parser = encoding::parse)]
-    encoding: Option<TextEncoding>,
+    #[command(flatten)]
+    csv: CsvOptions,
     /// Read an event column from the file column with this header; can be repeated
     #[arg(long, value_name = "COLUMN=HEADER", value_parser = assignment)]
     map: Vec<(String, String)>,
@@ -93,11 +136,22 @@ pub struct EventFile {
 
 impl EventFile {
     pub fn open(path: &Path, options: &FileOptions) -> Result<EventFile> {
-        let data = DataFile::open(path, options.encoding)?;
+        let data = DataFile::open(path, &options.csv.format())?;
         let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
         ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
 
         let name = path.display().to_string();
+        let format = data.format().unwrap_or_default();
+        if let (None, Some(lines @ 1..)) = (options.csv.skip, format.skip) {
+            print_warning(&format!(
+                "{name}: skipped {}; to change that, pass --skip",
+                counted(lines, "line")
+            ));
+        }
+        if (options.csv.header, format.header) == (None, Some(false)) {
+            print_warning(&format!("{name} seems to have no header; if it has one, pass --header yes"));
+        }
+
         let progress = data.progress();
         Ok(EventFile { data, rows: 0, rejects: Rejects::new(rejects), name, progress })
     }

@@ -5,8 +5,6 @@
 //! functions that are not generic, because a generic function is compiled in the crate that calls it.
 
 pub mod csv_file;
-pub mod csv_reader;
-pub mod encoding;
 pub mod event_file;
 pub mod import;
 pub mod load;

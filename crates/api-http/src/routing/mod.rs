@@ -12,6 +12,7 @@ use axum::{
 };
 use std::sync::Arc;
 pub use table::{MatchedRoute, RouteTable};
+use tollgate_config::limits::HTTP_BODY_BYTES_MAX;
 pub use tollgate_registry::privileges::Permission;
 use utoipa::openapi::{
     PathItem, Paths, RefOr, Schema,
@@ -146,6 +147,8 @@ pub struct Properties {
     /// Whether other sites may link to the route. Browsers attach credentials to links, so the route must do
     /// no work on the user's behalf.
     pub is_link_target: bool,
+    /// The maximum size of the request body.
+    pub body_bytes_max: usize,
 }
 
 impl Properties {
@@ -171,6 +174,7 @@ impl Properties {
             is_long_running: false,
             is_for_operators: false,
             is_link_target: false,
+            body_bytes_max: HTTP_BODY_BYTES_MAX,
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::names::Names;
 use std::collections::BTreeSet;
-use tollgate_analysis::mapping::TIME_JOINER;
+use tollgate_analysis::mapping::{ROW_ID, TIME_JOINER};
 use tollgate_schema::types::{TEXT, Type};
 
 const PERSONAL: &str = "email phone address street ip iban dob birth ssn first_name last_name full_name \
@@ -83,7 +83,7 @@ impl Design {
 
         let id = match roles.id {
             Some(index) => builder.take(index, file.columns[index].key_type()),
-            None => Column::new(builder.names.add("event_id"), TEXT, Some("#row")),
+            None => Column::new(builder.names.add("event_id"), TEXT, Some(ROW_ID)),
         };
         let id = Column { is_required: true, is_personal: false, ..id };
         let time = Column { is_required: true, is_personal: false, ..builder.time() };
@@ -99,7 +99,7 @@ impl Design {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
         }
         warnings.extend(roles.warnings.iter().cloned());
-        if entities.is_empty() {
+        if entities.is_empty() && !roles.time.is_empty() {
             let remedy = roles.style.instruction("entities");
             warnings.push(format!("without an entity, rules cannot read earlier events; {remedy}"));
         }
@@ -184,8 +184,8 @@ impl Builder<'_> {
         // Other timestamps tend to have the format of the event time.
         let is_time = self.roles.time.len() == 1
             && profile.numbers == 0
-            && profile.formats.iter().any(|(format, count)| {
-                Some(format) == self.roles.time_format.as_ref() && *count == profile.present
+            && profile.formats.iter().any(|format| {
+                Some(&format.pattern) == self.roles.time_format.as_ref() && format.count == profile.present
             });
         let column_type = if is_time { Type::Timestamp } else { profile.value_type() };
 
@@ -248,7 +248,8 @@ impl Builder<'_> {
         }
 
         let headers = Vec::from_iter(self.roles.time.iter().map(|index| &*self.file.columns[*index].header));
-        Column::new(self.names.add("at"), Type::Timestamp, Some(&headers.join(TIME_JOINER)))
+        let header = if headers.is_empty() { ROW_ID.to_owned() } else { headers.join(TIME_JOINER) };
+        Column::new(self.names.add("at"), Type::Timestamp, Some(&header))
     }
 
     fn entity(&mut self, index: usize, id: &str) -> (String, Column) {

@@ -8,12 +8,14 @@ mod learn;
 mod profile;
 mod render;
 mod roles;
+mod time_formats;
 
 pub use profile::FileProfile;
 
 use crate::suggest::Suggestions;
 use anyhow::{Result, anyhow, ensure};
 use design::Design;
+use profile::Profile;
 use serde::{Deserialize, Serialize};
 use tollgate_analysis::{Period, Progress, mapping::TIME_JOINER};
 use tollgate_cel::format_duration;
@@ -45,7 +47,7 @@ pub trait Source {
 pub struct PackOptions {
     /// The column with a unique event ID.
     pub id: Option<String>,
-    /// The column with the event time, or several, such as `Date + Time`.
+    /// The column with the event time, or several, such as `Date + Time`. Without one, the order of the rows is used.
     pub time: Option<String>,
     /// The format of the timestamps, such as `%m/%d/%Y %H:%M`.
     pub time_format: Option<String>,
@@ -112,6 +114,8 @@ pub struct ColumnProfile {
     pub sql_type: String,
     /// The number of rows without a value.
     pub missing: u64,
+    /// The first values, or none if they are card data.
+    pub examples: Vec<String>,
     /// The distinct values, or null if there are more than 64 or they are card data.
     pub values: Option<Vec<String>>,
     /// The formats that fit, if the values are timestamps that need one.
@@ -121,17 +125,22 @@ pub struct ColumnProfile {
 impl FileProfile {
     /// Returns a summary of each column.
     pub fn describe(&self) -> Vec<ColumnProfile> {
+        let is_public =
+            |column: &Profile| !column.holds_card_numbers() && !column.holds_authentication_data();
+        let redacted = |value: &String| redact::text(value).into_owned();
+
         self.columns
             .iter()
             .map(|column| ColumnProfile {
                 header: column.header.clone(),
                 sql_type: design::type_name(column.value_type()),
                 missing: self.rows - column.present,
+                examples: column.examples.iter().filter(|_| is_public(column)).map(redacted).collect(),
                 values: column
                     .categories()
-                    .filter(|_| !column.holds_card_numbers() && !column.holds_authentication_data())
-                    .map(|values| values.iter().map(|value| redact::text(value).into_owned()).collect()),
-                time_formats: column.best_formats().map(String::from).collect(),
+                    .filter(|_| is_public(column))
+                    .map(|all| all.iter().map(redacted).collect()),
+                time_formats: column.best_formats().map(|format| format.pattern.clone()).collect(),
             })
             .collect::<Vec<_>>()
     }

@@ -1,6 +1,6 @@
 //! Column statistics and type inference. Every row is read, and memory use is independent of the file size.
 
-use super::{PackOptions, Source};
+use super::{PackOptions, Source, time_formats::TimeFormat};
 use crate::names::{self, snake_case};
 use anyhow::{Result, ensure};
 use std::{
@@ -10,7 +10,7 @@ use std::{
 use tollgate_analysis::{
     mapping::{is_null_marker, unique_headers},
     numbers::plain_number,
-    times::{parse_clock, parse_time, parse_with},
+    times::{parse_clock, parse_time},
 };
 use tollgate_rules::model::NumberFormat;
 use tollgate_schema::{
@@ -22,11 +22,13 @@ use tollgate_schema::{
 
 /// The number of leading values from which uniqueness is estimated.
 const SAMPLE_VALUES: u64 = 10_000;
+const EXAMPLE_ROWS: u64 = 5;
 /// The maximum number of distinct values in a categorical column, such as a label.
 const CATEGORIES_MAX: usize = 64;
 
 /// Words that indicate money, the most likely name of an event's amount first.
-pub(super) const MONEY: &str = "amount amt cents total price value sum betrag montant importe monto valor";
+pub(super) const MONEY: &str = "amount amt cents total price sales revenue value sum betrag bedrag montant importe \
+    importo monto valor belopp kwota";
 
 const CARD_NUMBERS: &str = "pan cc_num cc_number card_num card_number card_no cardnumber cardno ccnum \
     primary_account_number";
@@ -54,6 +56,8 @@ pub(super) struct Profile {
     /// The type in a Parquet file.
     declared: Option<Type>,
     pub(super) present: u64,
+    /// The text in the first rows, shortened.
+    pub(super) examples: Vec<String>,
     /// The spellings of NULL that occur.
     pub(super) null_markers: BTreeSet<String>,
     booleans: u64,
@@ -75,7 +79,7 @@ pub(super) struct Profile {
     /// Values other than numbers that have a digit, and no spaces or colons.
     alphanumerics: u64,
     /// Candidate timestamp formats with their counts.
-    pub(super) formats: Vec<(String, u64)>,
+    pub(super) formats: Vec<TimeFormat>,
     pub(super) fraction_digits_max: usize,
     pub(super) bytes_max: usize,
     pub(super) has_negative: bool,
@@ -97,13 +101,12 @@ pub(super) struct Profile {
 impl FileProfile {
     /// Scans a file. Fails if it cannot be read or has no rows.
     pub fn read(data: &dyn Source, options: &PackOptions) -> Result<FileProfile> {
-        let time_format = options.time_format.as_deref();
-        let file = FileProfile::scan(data, time_format, options.number_format.unwrap_or_default())?;
+        let file = FileProfile::scan(data, options, options.number_format.unwrap_or_default())?;
 
         // The numbers of a typed file are always plain.
         match file.guess_number_format().filter(|_| options.number_format.is_none() && data.types().is_none())
         {
-            Some(format) => FileProfile::scan(data, time_format, format),
+            Some(format) => FileProfile::scan(data, options, format),
             None => Ok(file),
         }
     }
@@ -128,17 +131,14 @@ impl FileProfile {
         self.columns.iter().any(is_formatted).then_some(NumberFormat::Point)
     }
 
-    fn scan(
-        data: &dyn Source,
-        time_format: Option<&str>,
-        number_format: NumberFormat,
-    ) -> Result<FileProfile> {
+    fn scan(data: &dyn Source, options: &PackOptions, number_format: NumberFormat) -> Result<FileProfile> {
+        let time_format = options.time_format.as_deref();
         let headers = unique_headers(data.headers());
         let columns = headers.iter().enumerate().map(|(index, header)| Profile {
             header: header.clone(),
             name: snake_case(header),
             declared: data.types().map(|types| types[index]),
-            formats: Vec::from_iter(time_format.map(|format| (format.to_owned(), 0))),
+            formats: Vec::from_iter(time_format.map(|format| TimeFormat::new(format.to_owned()))),
             ..Profile::default()
         });
 
@@ -146,6 +146,10 @@ impl FileProfile {
         let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
+                if file.rows <= EXAMPLE_ROWS {
+                    column.examples.push(format!("{:.60}", redact::text(row(index).unwrap_or_default())));
+                }
+
                 match row(index).map(str::trim) {
                     None | Some("") => {}
                     Some(text) if is_null_marker(text) => drop(column.null_markers.insert(text.to_owned())),
@@ -158,9 +162,10 @@ impl FileProfile {
         file.malformed_rows = malformed_rows;
         ensure!(
             file.rows > 0 || malformed_rows == 0,
-            "no row has the {} fields of the first line; remove any lines before the header, and any \
-             separators at the ends of the rows",
-            headers.len()
+            "no row has the {} fields of the header; {} if the header is not the first line, or {}",
+            headers.len(),
+            options.style.instruction("skip"),
+            options.style.name("separator")
         );
         ensure!(file.rows > 0, "the file has no valid rows; it needs a header and events");
         Ok(file)
@@ -173,26 +178,6 @@ fn hash(text: &str) -> u64 {
 
 pub(super) fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
-}
-
-/// Returns the common formats that [`parse_time`] does not recognize because they are ambiguous.
-fn time_formats() -> impl Iterator<Item = String> {
-    let dates = [
-        "%m/%d/%y",
-        "%d/%m/%y",
-        "%m/%d/%Y",
-        "%d/%m/%Y",
-        "%m-%d-%Y",
-        "%d-%m-%Y",
-        "%d.%m.%y",
-        "%d-%b-%y",
-        "%d-%b-%Y",
-        "%d %b %Y",
-        "%b %d, %Y",
-    ];
-    let clocks = ["", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p"];
-    let separated = dates.into_iter().flat_map(move |date| clocks.map(|clock| format!("{date}{clock}")));
-    separated.chain(["%Y%m%d", "%Y%m%d%H%M%S"].map(String::from))
 }
 
 impl Profile {
@@ -288,16 +273,12 @@ impl Profile {
 
     /// Selects candidate formats from the first values, and counts the values that match each.
     fn add_formatted_time(&mut self, text: &str) {
-        // The range excludes misreadings, such as a two-digit year as %Y: it spans 1980 to 2100.
-        let plausible_us = 315_532_800_000_000..4_102_444_800_000_000;
-        let fits =
-            |format: &str| parse_with(format, text).is_some_and(|time_us| plausible_us.contains(&time_us));
         if self.formats.is_empty() && self.present <= 10 {
-            self.formats.extend(time_formats().filter(|format| fits(format)).map(|format| (format, 0)));
+            self.formats.extend(TimeFormat::fitting(text));
         }
 
-        for (format, count) in self.formats.iter_mut() {
-            *count += u64::from(fits(format));
+        for format in &mut self.formats {
+            format.add(text);
         }
     }
 
@@ -350,10 +331,10 @@ impl Profile {
     }
 
     /// Returns the formats that fit the most values, if the column needs a format.
-    pub(super) fn best_formats(&self) -> impl Iterator<Item = &str> {
-        let best = self.formats.iter().map(|(_, count)| *count).max();
+    pub(super) fn best_formats(&self) -> impl Iterator<Item = &TimeFormat> {
+        let best = self.formats.iter().map(|format| format.count).max();
         let best = best.filter(|count| self.is_mostly(*count) && *count > self.times);
-        self.formats.iter().filter(move |(_, count)| Some(*count) == best).map(|(format, _)| format.as_str())
+        self.formats.iter().filter(move |format| Some(format.count) == best)
     }
 
     /// Returns the number of values that cannot be read as `column_type`.
@@ -362,7 +343,7 @@ impl Profile {
             Type::Boolean => self.booleans,
             Type::BigInt | Type::Decimal | Type::Float => self.numbers,
             Type::Timestamp => {
-                self.formats.iter().map(|(_, count)| *count).fold(self.times + self.epochs, u64::max)
+                self.formats.iter().map(|format| format.count).fold(self.times + self.epochs, u64::max)
             }
             _ => self.present,
         };

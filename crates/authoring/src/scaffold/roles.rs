@@ -6,7 +6,8 @@ use super::{
 };
 use crate::{names::snake_case, suggest::REVIEWS_DEFAULT};
 use anyhow::{Context, Result, bail, ensure};
-use tollgate_analysis::mapping::TIME_JOINER;
+use tollgate_analysis::mapping::{ROW_INTERVAL_US, TIME_JOINER};
+use tollgate_rules::model::NumberFormat;
 use tollgate_schema::{
     duration, suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean,
 };
@@ -16,6 +17,7 @@ const EVENTS: &str = "transaction payment trans txn tx event charge transfer ord
 const KEYS: &str = "id uuid key num number no nr ref reference fingerprint token hash name address";
 const TIMES: &str = "created datetime timestamp transaction trans tx purchase event time at ts date dt step";
 const COUNTERS: &str = "created datetime timestamp time at ts date dt epoch step";
+const CYCLES: &str = "of since duration spent elapsed";
 const OTHER_TIMES: &str = "birth dob signup opened expiry expires due updated refunded previous";
 const PAYERS: &str = "entity customer cust user account acct client payer sender buyer player member wallet orig \
     cardholder card cc pan email iban";
@@ -24,7 +26,8 @@ const PAYEES: &str =
 const QUALIFIERS: &str = "from to source src origin destination credit bank tx";
 pub(super) const LABELS: &str = "is_fraud isfraud fraud fraudulent label chargeback cbk laundering class target \
     scenario disputed dispute";
-const MEASURES: &str = "balance score rate ratio percent lat latitude lon long lng longitude distance";
+const MEASURES: &str = "balance saldo boeksaldo discount tax fee score rate ratio percent lat latitude lon long lng longitude distance";
+const NON_LATIN_MONEY: [&str; 4] = ["金额", "金額", "금액", "сумма"];
 const DEVICES: &str = "device ip";
 const RECEIVERS: &str = "to dest destination target";
 pub(super) const LABEL_DELAY_DEFAULT_US: i64 = 7 * MICROS_PER_DAY;
@@ -37,7 +40,8 @@ const LABEL_TIMES: &str = "label labeled labelled known fraud chargeback reporte
 /// The index of the file column that has each role, and the settings for reading it.
 pub(super) struct Roles {
     pub(super) id: Option<usize>,
-    /// The column of the event time, or those of its date followed by that of its time of day.
+    /// The column of the event time, or those of its date followed by that of its time of day. It is empty if
+    /// the times follow from the order of the rows.
     pub(super) time: Vec<usize>,
     pub(super) time_format: Option<String>,
     /// The unit of `time`, if it counts from an arbitrary start.
@@ -167,18 +171,23 @@ impl Roles {
         }
 
         let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
-        if time.is_empty() {
+        if options.time.is_none() {
             time = free.guess_time(is_sparse);
         } else if let [index] = time[..] {
             let is_date = columns[index].has_only_dates();
             time.extend(free.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(())));
         }
-        ensure!(
-            !time.is_empty(),
-            "cannot find the event time; {} with one of these headers: {}",
-            style.instruction("time"),
-            free.headers()
-        );
+
+        let mut warnings = Vec::new();
+        if time.is_empty() {
+            warnings.push(row_order_warning(options, columns)?);
+        } else if time.iter().all(|index| columns[*index].categories().is_some_and(|all| all.len() == 1)) {
+            warnings.push(format!(
+                "all events have the same time, so every window spans the whole file; if the time is a \
+                 placeholder, set {} to none",
+                style.name("time")
+            ));
+        }
 
         let label = label.or(free.guess(options.label.is_some(), |column| {
             let rank = column.rank(LABELS)?;
@@ -193,7 +202,6 @@ impl Roles {
         );
         ensure!(label.is_some() || options.label_time.is_none() && options.fraud.is_empty(), missing_label);
 
-        let mut warnings = Vec::new();
         if label.is_none() && options.label.is_none() {
             warnings.push(format!(
                 "the file seems to have no labels, so the rules only flag outliers; if it has any, {}",
@@ -201,21 +209,29 @@ impl Roles {
             ));
         }
 
-        let label_time =
-            label_time.or(free.guess(options.label_time.is_some() || label.is_none(), |column| {
+        let label_time = label_time.or(free.guess(
+            options.label_time.is_some() || label.is_none() || time.is_empty(),
+            |column| {
                 let rank = column.rank(LABEL_TIMES)?;
                 (has_times(column) && !column.is_named(OTHER_TIMES) && !column.is_named(KEYS)).then_some(rank)
-            }));
+            },
+        ));
 
         let amount = amount.or(free.guess(options.amount.is_some(), |column| {
-            let rank = column.rank(MONEY)?;
+            let header = column.header.to_lowercase();
+            let rank =
+                column.rank(MONEY).or(NON_LATIN_MONEY.iter().position(|word| header.contains(word)))?;
             has_amounts(column).then(|| (is_sparse(column), rank, column.name.len()))
         }));
 
-        // Without a telling name, an amount is a number with cents.
+        // Without a telling name, an amount is a number with cents. Spreadsheets omit a final zero, but a plain
+        // number with one fractional digit is more often a measurement.
+        let digits_min = if file.number_format == NumberFormat::Plain { 2 } else { 1 };
         let amount = amount.or(free.guess(options.amount.is_some() || amount.is_some(), |column| {
-            let has_cents = column.value_type() == Type::Decimal && column.fraction_digits_max == 2;
-            (has_cents && !is_sparse(column) && !column.is_named(MEASURES)).then_some(column.has_negative)
+            let is_number = matches!(column.value_type(), Type::Decimal | Type::Float);
+            let has_cents = is_number && (digits_min..=2).contains(&column.fraction_digits_max);
+            let is_amount = has_cents && column.present * 2 > file.rows && !column.is_named(MEASURES);
+            is_amount.then_some((column.fraction_digits_max < 2, is_sparse(column), column.has_negative))
         }));
         let id = id.or(free.guess(options.id.is_some(), |column| {
             let rank = column.rank(&format!("{EVENTS} id uuid"))?;
@@ -257,15 +273,27 @@ impl Roles {
         }
 
         // The year, month and day need no format.
-        let first_time = Some(&columns[time[0]]).filter(|_| time.len() < 3);
+        let first_time = time.first().map(|index| &columns[*index]).filter(|_| time.len() < 3);
         let unit_us = duration_us(&style.name("time_unit"), options.time_unit.as_deref())?;
         let delay_us = duration_us(&style.name("label_delay"), options.label_delay.as_deref())?;
+        let time_format = first_time.map_or(Ok(None), |column| time_format(column, style, &mut warnings))?;
+
+        // Made-up times cannot be compared with the times or delays of labels.
+        let (label_time, delay_us, time_unit_us) = if time.is_empty() {
+            (None, Some(0), Some(unit_us.filter(|unit_us| *unit_us > 0).unwrap_or(ROW_INTERVAL_US)))
+        } else {
+            (
+                label_time,
+                delay_us,
+                first_time.map_or(Ok(None), |column| time_unit_us(column, unit_us, style))?,
+            )
+        };
 
         Ok(Roles {
             id,
             time,
-            time_format: first_time.map_or(Ok(None), |column| time_format(column, style))?,
-            time_unit_us: first_time.map_or(Ok(None), |column| time_unit_us(column, unit_us, style))?,
+            time_format,
+            time_unit_us,
             entities,
             amount,
             currency: currency(options, currency_column)?.filter(|_| amount.is_some()),
@@ -310,7 +338,10 @@ fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> boo
         let is_repeated = column.name.strip_suffix("_1") == payer.as_deref() && payer.is_some();
         by_name(column, PAYERS).filter(|_| is_repeated || column.is_named(RECEIVERS))
     })));
-    entities.extend(free.guess(entities.len() > 1, |column| by_name(column, DEVICES)));
+
+    // As the only key, an address separates events better than what can be a device model.
+    let devices = if entities.is_empty() { "ip device" } else { DEVICES };
+    entities.extend(free.guess(entities.len() > 1, |column| by_name(column, devices)));
     entities.extend(free.guess(false, |column| by_name(column, "device")));
     entities.extend(free.guess(!entities.is_empty(), |column| column.holds_card_numbers().then_some(())));
 
@@ -367,22 +398,58 @@ fn is_key(column: &Profile, subjects: &str) -> bool {
 
 fn time_rank(column: &Profile) -> Option<impl Ord + use<>> {
     let is_numeric = column.is_mostly(column.numbers);
-    let is_time = if is_numeric { column.is_named(COUNTERS) } else { column.has_dates() };
+    // A number such as `time_of_day` does not count from a start, and an ID can look like 20260302.
+    let is_counter = column.is_named(COUNTERS) && (has_times(column) || !column.is_named(CYCLES));
+    let is_time = is_numeric && is_counter || column.has_dates() && !(is_numeric && column.is_named(KEYS));
     let is_other = column.is_named(OTHER_TIMES) || column.is_named(LABEL_TIMES);
     let is_date_only = column.has_only_dates();
     is_time.then(|| (is_other, !has_times(column), is_date_only, column.rank(TIMES).unwrap_or(usize::MAX)))
 }
 
-fn time_format(column: &Profile, style: OptionStyle) -> Result<Option<String>> {
+/// Explains that the file is read without times. Fails if an option describes a time column.
+fn row_order_warning(options: &PackOptions, columns: &[Profile]) -> Result<String> {
+    let style = options.style;
+    ensure!(
+        options.time_format.is_none(),
+        "no column matches {}; correct it, or {}",
+        style.name("time_format"),
+        style.instruction("time")
+    );
+
+    let remedy = match columns.iter().find(|column| column.is_named("date time datetime timestamp")) {
+        _ if options.time.is_some() => String::new(),
+        Some(column) => format!(
+            "; {} has no plausible dates, but if it holds the event time, {} and {}",
+            column.header,
+            style.instruction("time"),
+            style.name("time_format")
+        ),
+        None => format!("; if a column holds the event time, {}", style.instruction("time")),
+    };
+    Ok(format!(
+        "without an event time, the rows are taken in file order at a made-up rate, so no rule reads earlier \
+         events, label delays do not apply, and figures per day are arbitrary{remedy}"
+    ))
+}
+
+fn time_format(column: &Profile, style: OptionStyle, warnings: &mut Vec<String>) -> Result<Option<String>> {
     let header = &column.header;
     match Vec::from_iter(column.best_formats())[..] {
         [first, second, ..] => {
-            bail!(
-                "the dates in {header} are ambiguous; {} '{first}' or '{second}'",
-                style.instruction("time_format")
-            )
+            let remedy = style.instruction("time_format");
+            for (format, other) in [(first, second), (second, first)] {
+                if let Some(reason) = format.evidence_against(other) {
+                    warnings.push(format!(
+                        "the dates in {header} are read as '{}', because {reason}; if that is wrong, {remedy} '{}'",
+                        format.pattern, other.pattern
+                    ));
+                    return Ok(Some(format.pattern.clone()));
+                }
+            }
+
+            bail!("the dates in {header} are ambiguous; {remedy} '{}' or '{}'", first.pattern, second.pattern)
         }
-        [format] => Ok(Some(format.to_owned())),
+        [format] => Ok(Some(format.pattern.clone())),
         [] if column.has_dates() || column.is_mostly(column.numbers) => Ok(None),
         [] => bail!(
             "cannot read {header} as timestamps; use a matching {}, or another {}",
@@ -400,7 +467,7 @@ fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> 
         column.header
     );
 
-    let units = [("step hour hours", 3600), ("day days", 86_400), ("minute minutes", 60)];
+    let units = [("step hour hours", 3600), ("day days date", 86_400), ("minute minutes", 60)];
     let seconds = units.iter().find(|(words, _)| column.is_named(words)).map_or(1, |unit| unit.1);
     Ok(given_us.or((!has_times(column)).then_some(seconds * 1_000_000)))
 }

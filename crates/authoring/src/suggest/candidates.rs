@@ -3,6 +3,7 @@
 //! Every window uses running totals or a summary, so a suggested rule stays fast for a large merchant.
 
 use crate::names::{Names, quoted_list, rank};
+use tollgate_analysis::mapping::ROW_ID;
 use tollgate_cel::Kind;
 use tollgate_learning::sample::Scale;
 use tollgate_rules::{Policy, model::OutputField};
@@ -77,8 +78,14 @@ pub(super) fn find(policy: &Policy, catalog: &Catalog, included: &[String]) -> V
     builder.amount_and_time();
     builder.columns(included);
     builder.distances();
-    for entity in 0..sources.entities.len().min(ENTITIES_MAX) {
-        builder.windows(entity);
+
+    // Times that were made up from row numbers give no meaningful hours, ages or windows.
+    if policy.import.columns.get(&event.names[event.time]).is_some_and(|header| header == ROW_ID) {
+        builder.all.retain(|it| !it.expression.starts_with("now.") && !it.expression.starts_with("(now "));
+    } else {
+        for entity in 0..sources.entities.len().min(ENTITIES_MAX) {
+            builder.windows(entity);
+        }
     }
 
     builder.existing_features();

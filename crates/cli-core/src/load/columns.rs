@@ -1,9 +1,9 @@
 //! Maps the fields of an input file to table columns and converts their values.
 
-use crate::csv_reader;
 use anyhow::{Result, anyhow, bail, ensure};
 use csv::StringRecord;
 use tollgate_client::catalog::{DeclaredField, DeclaredTable};
+use tollgate_formats::csv::first_record;
 use tollgate_schema::{
     suggest::did_you_mean,
     types::Type,
@@ -45,7 +45,7 @@ fn position(columns: &[DeclaredField], field: &str) -> Option<usize> {
 /// produce, then by whether the field count matches the table, then by whether they split the line at all.
 pub(super) fn detect_separator(beginning: &[u8], columns: &[DeclaredField]) -> u8 {
     let score = |separator: u8| {
-        let first = csv_reader::first_record(beginning, separator);
+        let first = first_record(beginning, separator);
         let named = first.iter().filter(|field| position(columns, field).is_some()).count();
         (named, first.len() == columns.len(), first.len() > 1)
     };

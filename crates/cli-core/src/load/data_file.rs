@@ -1,32 +1,29 @@
 //! A reader that returns the rows of a CSV or Parquet file as text, for commands that have no destination
-//! table. A CSV file must have a header.
+//! table.
 
-use super::{columns::SEPARATORS, parquet::is_parquet, progress::Progress, read_first_line};
-use crate::{
-    csv_reader::{self, Record, Records},
-    encoding::{TextEncoding, Utf8Reader},
-    source::Source,
-};
-use anyhow::{Context, Result, bail};
+use super::{parquet::is_parquet, progress::Progress};
+use crate::{output::print_warning, source::Source};
+use anyhow::{Context, Result};
 use csv::StringRecord;
 use std::{
     fmt::Write as _,
     fs::File,
-    io::{self, BufRead, Read},
+    io::BufRead,
     path::Path,
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicU64, Ordering},
     },
 };
 use tollgate_authoring::scaffold::Row;
-use tollgate_formats::columnar::ParquetReader;
+use tollgate_formats::{
+    columnar::ParquetReader,
+    csv::{CsvFile, FileFormat, NULL, Record, TextEncoding},
+};
 use tollgate_schema::{types::Type, value::Value};
 
-const NULL: &str = "\\N";
-
 enum Rows {
-    Csv(Box<Records<Box<dyn BufRead>>>),
+    Csv { file: Box<CsvFile<Box<dyn BufRead>>>, guesses_encoding: bool },
     Parquet(Box<ParquetReader>),
 }
 
@@ -42,8 +39,8 @@ pub struct DataFile {
 }
 
 impl DataFile {
-    /// Opens a file. Without `encoding`, that of a CSV file is detected.
-    pub fn open(path: &Path, encoding: Option<TextEncoding>) -> Result<DataFile> {
+    /// Opens a file. `format` applies only to CSV.
+    pub fn open(path: &Path, format: &FileFormat) -> Result<DataFile> {
         let name = path.display();
         let current = Record::default();
         if is_parquet(path) {
@@ -59,23 +56,19 @@ impl DataFile {
         let source = Source::open(path)?;
         let read_bytes = source.read_bytes.clone();
         let total_bytes = source.total_bytes;
-        let text = Utf8Reader::new(source.skip_lines(0)?, encoding).with_context(|| name.to_string())?;
-        let text = io::BufReader::with_capacity(64 << 10, text);
-        let (first_line, rest) = read_first_line(text).with_context(|| name.to_string())?;
+        let input: Box<dyn BufRead> = Box::new(source.skip_lines(0)?);
+        let file = CsvFile::open(input, format).with_context(|| name.to_string())?;
+        let headers = file.headers.clone();
+        let rows = Rows::Csv { file: Box::new(file), guesses_encoding: format.encoding.is_none() };
+        Ok(DataFile { headers, types: None, rows, current, read_bytes, total_bytes })
+    }
 
-        let separators = SEPARATORS.iter().rev().map(|(separator, _)| *separator);
-        let separator =
-            separators.max_by_key(|&candidate| csv_reader::first_record(&first_line, candidate).len());
-        let input: Box<dyn BufRead> = Box::new(io::Cursor::new(first_line).chain(rest));
-        let mut records = Box::new(Records::new(input, separator.unwrap_or(b',')));
-
-        let headers = match records.next_record().with_context(|| name.to_string())? {
-            None => bail!("{name} is empty; expected a header and at least one row"),
-            Some(Record { malformed: Some((_, reason)), .. }) => bail!("{name}: invalid header: {reason}"),
-            Some(header) => header.fields.iter().map(|name| name.trim().to_string()).collect(),
-        };
-
-        Ok(DataFile { headers, types: None, rows: Rows::Csv(records), current, read_bytes, total_bytes })
+    /// Returns the given and detected format of a CSV file.
+    pub fn format(&self) -> Option<FileFormat> {
+        match &self.rows {
+            Rows::Csv { file, .. } => Some(file.format()),
+            Rows::Parquet(_) => None,
+        }
     }
 
     pub fn progress(&self) -> Progress {
@@ -85,7 +78,12 @@ impl DataFile {
     /// Moves to the next row. Returns false at the end of the file.
     pub fn advance(&mut self) -> Result<bool> {
         let reader = match &mut self.rows {
-            Rows::Csv(records) => return Ok(records.read_into(&mut self.current)?),
+            Rows::Csv { file, guesses_encoding } => {
+                if *guesses_encoding && file.encoding() == Some(TextEncoding::WINDOWS_1252) {
+                    warn_of_encoding();
+                }
+                return Ok(file.read_into(&mut self.current)?);
+            }
             Rows::Parquet(reader) => reader,
         };
         let Some(row) = reader.next().transpose()? else { return Ok(false) };
@@ -128,21 +126,16 @@ impl DataFile {
 
     /// Returns the reason if the current row cannot be split into the header's columns.
     pub fn malformed(&self) -> Option<String> {
-        let fields = self.current.fields.len();
-        let expected = self.headers.len();
-        match &self.current.malformed {
-            Some((field, reason)) => Some(format!("field {}: {reason}", field + 1)),
-            None => (fields != expected).then(|| format!("{fields} fields, {expected} expected")),
-        }
+        self.current.problem(self.headers.len())
     }
 
     /// Returns the text of a column, or `None` for NULL. In Parquet, an empty string is not NULL.
     #[inline]
     pub fn cell(&self, column: usize) -> Option<&str> {
-        self.current
-            .fields
-            .get(column)
-            .filter(|text| *text != NULL && (!text.is_empty() || self.types.is_some()))
+        match self.types {
+            None => self.current.cell(column),
+            Some(_) => self.current.fields.get(column).filter(|text| *text != NULL),
+        }
     }
 
     /// Returns the line number in a CSV file, or the row number in a Parquet file.
@@ -153,4 +146,14 @@ impl DataFile {
     pub fn record(&self) -> &StringRecord {
         &self.current.fields
     }
+}
+
+/// Prints the warning once, although a command can read its file several times.
+fn warn_of_encoding() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        print_warning(
+            "the file is not UTF-8, so it is read as Windows-1252; to change that, pass --encoding",
+        );
+    });
 }

@@ -10,7 +10,6 @@ pub mod rejects;
 pub use data_file::DataFile;
 
 use super::{
-    csv_reader::{ReadError, Records},
     event_file::is_same_file,
     node::VoltPort,
     options,
@@ -37,6 +36,7 @@ use tollgate_client::{
     catalog::{self, DeclaredField, DeclaredTable},
     response::{LOST, reason_of},
 };
+use tollgate_formats::csv::{ReadError, Records};
 use tollgate_schema::{codec::status::Status, value::Value};
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -295,7 +295,6 @@ impl Load {
 
     fn read_error(&self, error: ReadError, map: Option<&ColumnMap>) -> anyhow::Error {
         match error {
-            ReadError::Io(_) => error.into(),
             ReadError::OpenQuote { line, field, problem } => {
                 let column = map.map_or_else(String::new, |map| format!(", {}", map.name_of(field)));
                 let line = self.skip + line;
@@ -303,6 +302,7 @@ impl Load {
                     "line {line}{column}: quoted field {problem}; line {line} and later lines were not loaded"
                 )
             }
+            _ => error.into(),
         }
     }
 

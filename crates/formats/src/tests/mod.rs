@@ -1,5 +1,6 @@
 //! Black-box tests of the record formats, and their shared helpers.
 
+mod event_files;
 mod hostile;
 mod published;
 mod round_trip;

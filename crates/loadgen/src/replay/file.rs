@@ -4,10 +4,8 @@ use super::survey::Survey;
 use anyhow::{Context, Result, bail, ensure};
 use csv::StringRecord;
 use std::{collections::BTreeSet, io, path::Path};
-use tollgate_cli_core::{
-    csv_reader::{ReadError, Records, skip_byte_order_mark},
-    source::Source,
-};
+use tollgate_cli_core::source::Source;
+use tollgate_formats::csv::{ReadError, Records, skip_byte_order_mark};
 
 /// Calls `visit` with each line's number and fields until it returns `false`. Returns the decompression error
 /// if the file is truncated.

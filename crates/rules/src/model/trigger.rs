@@ -93,6 +93,7 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/decisions",
     "/api/v1/packs",
     "/api/v1/model-files",
+    "/api/v1/csv",
     "/api/v1/lists",
     "/api/v1/casework",
     "/api/v1/cases",

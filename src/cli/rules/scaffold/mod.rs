@@ -19,9 +19,10 @@ use std::{
 };
 use tollgate_authoring::scaffold::{self, FileProfile, Generated, PackOptions, Row, Source};
 use tollgate_cli_core::{
-    encoding::{self, TextEncoding},
+    event_file::{CsvOptions, format_options},
     offline::ProgressDisplay,
 };
+use tollgate_formats::csv::{FileFormat, Separator, TextEncoding};
 use tollgate_node::settings::packs;
 use tollgate_rules::model::{NumberFormat, iso};
 use tollgate_schema::types::Type;
@@ -31,13 +32,13 @@ pub(super) struct Scaffold {
     /// Directory to create; its name becomes the pack name
     #[arg(value_name = "DIR", value_parser = options::path())]
     directory: PathBuf,
-    /// Past events: a CSV file with a header (optionally gzipped), or a Parquet file
+    /// Past events: a CSV file (optionally gzipped), or a Parquet file
     #[arg(long, value_name = "FILE", value_parser = options::path())]
     from: PathBuf,
     /// Column with a unique event ID, or `none`
     #[arg(long, value_name = "COLUMN")]
     id: Option<String>,
-    /// Column with the event time, or several, such as `Date + Time`
+    /// Column with the event time, or several, such as `Date + Time`, or `none` to use the order of the rows
     #[arg(long, value_name = "COLUMN")]
     time: Option<String>,
     /// Format of the timestamps, such as `%m/%d/%Y %H:%M`
@@ -49,9 +50,8 @@ pub(super) struct Scaffold {
     /// Notation of numbers: `1234.5`, `1,234.5` or `1.234,5`
     #[arg(long, value_name = "FORMAT")]
     number_format: Option<NumberFormat>,
-    /// Encoding of a CSV file, such as shift_jis [default: UTF-8, UTF-16 or Windows-1252, as detected]
-    #[arg(long, value_name = "NAME", value_parser = encoding::parse)]
-    encoding: Option<TextEncoding>,
+    #[command(flatten)]
+    csv: CsvOptions,
     /// Column that identifies a customer, card or other entity (repeatable); the first partitions the table
     #[arg(long, value_name = "COLUMN")]
     entity: Vec<String>,
@@ -89,7 +89,7 @@ pub(super) struct Scaffold {
 /// A file that is reopened for each scan.
 struct FileSource<'a> {
     path: &'a Path,
-    encoding: Option<TextEncoding>,
+    format: FileFormat,
     header: DataFile,
 }
 
@@ -103,7 +103,7 @@ impl Source for FileSource<'_> {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
-        DataFile::open(self.path, self.encoding)?.scan(visit)
+        DataFile::open(self.path, &self.format)?.scan(visit)
     }
 }
 
@@ -130,7 +130,7 @@ impl Scaffold {
         }
 
         let mut grid = Grid::new(&["option", "value", "source"]);
-        for (option, value, is_given) in self.choices(options) {
+        for (option, value, is_given) in self.format_choices()?.into_iter().chain(self.choices(options)) {
             grid.row(vec![format!("--{option}"), value, if is_given { "given" } else { "guessed" }.into()]);
         }
 
@@ -144,8 +144,10 @@ impl Scaffold {
         let program = program();
         let name = &pack.name;
         let directory = shell_quoted(&self.directory);
-        let encoding = self.encoding.map(|encoding| format!(" --encoding {}", encoding.name()));
-        let file = shell_quoted(&self.from) + &encoding.unwrap_or_default();
+        let mut file = shell_quoted(&self.from);
+        for (option, value) in format_options(&self.csv.format()) {
+            file += &format!(" --{option} {value}");
+        }
 
         // A backtest of the events that the rules were learned from would look too good.
         let is_learned = suggestions.rules.iter().any(|rule| rule.validation.is_some());
@@ -174,8 +176,9 @@ impl Scaffold {
         );
         ensure!(self.from.is_file(), "{} is not a file; specify a CSV or Parquet file", self.from.display());
 
-        let header = DataFile::open(&self.from, self.encoding)?;
-        let source = FileSource { path: &self.from, encoding: self.encoding, header };
+        let format = self.csv.format();
+        let header = DataFile::open(&self.from, &format)?;
+        let source = FileSource { path: &self.from, format, header };
         let options = self.options();
         let profile = FileProfile::read(&source, &options)?;
         scaffold::generate(
@@ -214,8 +217,28 @@ impl Scaffold {
         }
     }
 
+    /// Like [`Scaffold::choices`], for the options of a CSV file that differ from the usual ones.
+    fn format_choices(&self) -> Result<Vec<(&'static str, String, bool)>> {
+        let given = self.csv.format();
+        let found = DataFile::open(&self.from, &given)?.format().unwrap_or_default();
+        let usual = FileFormat {
+            encoding: Some(TextEncoding::UTF_8),
+            separator: Some(Separator::Comma),
+            skip: Some(0),
+            header: Some(true),
+        };
+
+        let unusual = format_options(&found).into_iter().filter(|it| !format_options(&usual).contains(it));
+        let choice = |choice| {
+            let is_given = format_options(&given).contains(&choice);
+            (choice.0, choice.1, is_given)
+        };
+        Ok(unusual.map(choice).collect())
+    }
+
     /// Returns the name and effective value of each option, and whether the user specified it.
     fn choices(&self, chosen: PackOptions) -> Vec<(&'static str, String, bool)> {
+        let has_times = chosen.time.as_ref().is_some_and(|time| !time.is_empty());
         let mut all = vec![
             ("id", chosen.id, self.id.is_some()),
             ("time", chosen.time, self.time.is_some()),
@@ -238,7 +261,7 @@ impl Scaffold {
             ("label", chosen.label, self.label.is_some()),
             ("fraud", (!chosen.fraud.is_empty()).then(|| chosen.fraud.join(", ")), !self.fraud.is_empty()),
             ("label-time", chosen.label_time, self.label_time.is_some()),
-            ("label-delay", chosen.label_delay, self.label_delay.is_some()),
+            ("label-delay", chosen.label_delay.filter(|_| has_times), self.label_delay.is_some()),
             (
                 "reviews-per-day",
                 chosen.reviews_per_day.map(|it| it.to_string()),

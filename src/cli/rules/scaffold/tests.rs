@@ -35,7 +35,7 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
     assert!(!outcomes.is_empty());
     assert!(outcomes.iter().all(|outcome| outcome.failure.is_none()), "{outcomes:?}");
 
-    let mut data = DataFile::open(&scaffold.from, None).unwrap();
+    let mut data = DataFile::open(&scaffold.from, &scaffold.csv.format()).unwrap();
     let defaults = ImportDefaults::default();
     let mapping = ColumnMapping::new(policy, policies, registry.catalog(), &data.headers, &defaults).unwrap();
     let mut times_us = Vec::new();
@@ -194,6 +194,44 @@ fn infers_roles_from_values_if_the_names_do_not_help() {
     let row = |index| format!("2026-03-02 10:00,K{},{index}.25,web", index % 120);
     let text = generate("a,b,c,d", row, "");
     assert_contains(&text, &["time = \"a\"", "ON COLUMN b;", "money = \"c\""]);
+}
+
+#[test]
+fn order_or_span_resolves_ambiguous_dates() {
+    let in_order = |index| format!("{}/{}/2026,{index}", index / 2 % 10 + 1, index / 20 + 1);
+    let text = generate("date,amount", in_order, "");
+    assert_contains(&text, &["read as '%d/%m/%Y', because only that puts", "pass --time-format '%m/%d/%Y'"]);
+
+    let one_week = |index| format!("11/{}/2017 9:30,{index}", index % 7 + 3);
+    let text = generate("date,amount", one_week, "");
+    assert_contains(&text, &["read as '%m/%d/%Y %H:%M', because otherwise", "second at 2017-11-04T09:30"]);
+
+    let (monthly, _temporary) =
+        command("date,amount", |index| format!("1/{}/2026,{index}", index / 20 + 1), "");
+    assert_contains(&monthly.run().unwrap_err().to_string(), &["ambiguous; pass --time-format"]);
+}
+
+#[test]
+fn without_plausible_times_rules_read_only_the_event() {
+    let row = |index| format!("1111/11/11,{},c{},{index}.25,{}", index % 24, index % 9, index % 50 / 49);
+    let text = generate("date,time_of_day,customer,amount,is_fraud", row, "--label-delay 7d");
+    assert!(!text.contains("within(") && !text.contains("now."), "{text}");
+    assert_contains(&text, &["at = \"#row\"", "date has no plausible dates", "200 events, 4 frauds"]);
+
+    let row = |index| format!("2026-03-02,c,{index}");
+    assert_contains(&generate("at,customer,amount", row, ""), &["same time", "set --time to none"]);
+    let text = generate("at,customer,amount", row, "--time none");
+    assert!(text.contains("taken in file order") && !text.contains("within("), "{text}");
+}
+
+#[test]
+fn reads_a_statement_with_a_title_and_no_header() {
+    let row = |index| {
+        let fee = if index < 5 { "1" } else { "  " };
+        format!("{}.09.2017;Shop;{fee};{index},5;", index % 20 + 10)
+    };
+    let text = generate("Statement of September", row, "");
+    assert_contains(&text, &["time = \"column_1\"", "money = \"column_4\"", "200 events"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// Generates a pack from a sample of a file, and deploys it.
+// Generates a pack from a file, and deploys it.
 
 import {
   ActionError,
@@ -12,14 +12,14 @@ import {
   toast,
 } from "../../components/index.js";
 import { download } from "../../lib/browser.js";
-import { bytes, count, plural } from "../../lib/format.js";
+import { bytes, plural } from "../../lib/format.js";
 import { useDebounced, useQuery } from "../../lib/hooks.js";
 import { get, postSlow } from "../../lib/http.js";
 import { packPath } from "../../lib/packs.js";
 import { usePolicies } from "../../lib/policies.js";
 import { author, hasPermission } from "../../lib/session.js";
 import { html, useState } from "../../vendor/preact.js";
-import { Preview, RoleForm, withLabels } from "./roles.js";
+import { FormatForm, Preview, RoleForm, withLabels } from "./roles.js";
 
 const isName = (name) => /^[a-z]\w{0,39}$/i.test(name);
 
@@ -105,22 +105,34 @@ function Create({ name, files, file, onRename, onReady }) {
   return html`<${Async} query=${server}>${content}<//>`;
 }
 
-/** Calls `onReady({pack, policy})` when the pack has been deployed, proposed or selected. */
-export function Columns({ sample: { file, columns, rows, total, isComplete }, onReady }) {
+/** Calls `onReady({pack, policy, format})` when the pack has been deployed, proposed or selected. */
+export function Columns({ sample: { file, ...sample }, onReady }) {
   const [name, setName] = useState(defaultName(file));
   const [chosen, setChosen] = useState({});
-  const inputs = JSON.stringify([isName(name) ? name : defaultName(file), chosen]);
+  const [format, setFormat] = useState({});
+  const inputs = JSON.stringify([isName(name) ? name : defaultName(file), chosen, format]);
   const requested = useDebounced(inputs, 250);
   const generate = async (signal) => {
-    const [pack, options] = JSON.parse(requested);
+    const [pack, options, format] = JSON.parse(requested);
     return {
-      ...(await postSlow(packPath(pack, "generate"), { columns, rows, options }, signal)),
+      ...(await postSlow(packPath(pack, "generate"), { ...sample, format, options }, signal)),
       inputs: requested,
     };
   };
   const query = useQuery(generate, [requested], { keepPrevious: true });
   const { data } = query;
-  if (!data) return html`<${Async} query=${query}>${() => null}<//>`;
+  const changeFormat = (changes) => {
+    setFormat({ ...format, ...changes });
+    setChosen({});
+  };
+  const formatForm = html`<${FormatForm} chosen=${format} detected=${data?.format} onChange=${changeFormat} />`;
+  const learning = html`<p class="muted" role="status">Reading the file and learning rules…</p>`;
+  if (!data) {
+    return html`<${Card} title=${file.name}>
+      <div class="stack">${query.error ? [html`<${ActionError} error=${query.error} />`, formatForm] : learning}</div>
+    <//>`;
+  }
+
   // The user's choices take precedence, so that an explicit "none" is not guessed again.
   const explicit = Object.entries(chosen).filter(([, value]) => value !== null);
   const isCurrent = JSON.stringify(JSON.parse(data.inputs)[1]) === JSON.stringify(chosen);
@@ -130,17 +142,21 @@ export function Columns({ sample: { file, columns, rows, total, isComplete }, on
   const problem =
     data.problem ?? (options.label && options.fraud?.length === 0 && "select at least one of the `fraud`");
   const files = data.inputs === inputs && isName(name) && !problem && data.files;
-  const size = `${isComplete ? "" : "More than "}${plural(total, "row")}, ${bytes(file.size)}.`;
-  const basis =
-    rows.length < total ? ` Types, rules and warnings come from ${count(rows.length)} of them.` : "";
+  const rows = plural(data.rows, "row");
+  const basis = data.is_partial
+    ? `${bytes(file.size)}. Types and rules come from the first ${rows}, and all rows will be imported. ` +
+      "To learn from the whole file, use the command tollgate rules new."
+    : `${bytes(file.size)}. Types and rules come from all ${rows}.`;
   const warning = (text) => html`<${Notice} tone="warning">${withLabels(text)}<//>`;
-  return html`<${Card} title=${file.name} subtitle=${size + basis} flush>
-      <${Preview} rows=${rows} columns=${data.columns} options=${options} />
+  return html`<${Card} title=${file.name} subtitle=${basis} flush>
+      <${Preview} columns=${data.columns} options=${options} />
     <//>
     <${Card} title="Columns" subtitle="Check the guesses. Rules can also read the other columns.">
       <div class="stack">
+        ${formatForm}
         <${RoleForm} columns=${data.columns} options=${options} onChange=${setChosen} />
         <${ActionError} error=${query.error} />
+        ${data.inputs !== inputs && !query.error && learning}
         ${problem && html`<${Notice} tone="danger" title="Check the columns">${withLabels(problem)}<//>`}
         ${data.warnings.map(warning)}
       </div>
@@ -152,7 +168,8 @@ export function Columns({ sample: { file, columns, rows, total, isComplete }, on
             error=${!isName(name) && "Use a letter and up to 39 more letters, digits or underscores."} />
         </div>
         <div class="stack tight">${Object.entries(data.files).toReversed().map(packFile)}</div>
-        <${Create} ...${{ name, files, file, onReady }} onRename=${setName} />
+        <${Create} ...${{ name, files, file }} onRename=${setName}
+          onReady=${(target) => onReady({ ...target, format })} />
       </div>
     <//>`;
 }

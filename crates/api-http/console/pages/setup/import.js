@@ -6,8 +6,9 @@ import { toCsv } from "../../lib/csv.js";
 import { count } from "../../lib/format.js";
 import { post } from "../../lib/http.js";
 import { packPath } from "../../lib/packs.js";
+import { findPolicy } from "../../lib/policies.js";
 import { html } from "../../vendor/preact.js";
-import { jsonBytes, readCsv } from "./csv-reader.js";
+import { readRows } from "./file.js";
 
 const BATCH_ROWS = 1000;
 const BATCH_BYTES = 400_000;
@@ -16,6 +17,9 @@ const REJECTS_CHARS_MAX = 20_000_000;
 
 /** The number of seconds for which a request is retried, which covers a failover. */
 const RETRIES_MAX = 60;
+
+const encoder = new TextEncoder();
+const jsonBytes = (fields) => encoder.encode(JSON.stringify(fields)).length;
 
 async function send(path, body, signal) {
   for (let retries = 0; ; retries += 1) {
@@ -39,30 +43,44 @@ function* batches(rows) {
 }
 
 /** Counts a rejected row. Errors are grouped by column, and those without a column only if they are equal. */
-function reject(totals, { line, source }, error, column) {
+function reject(totals, { line, fields }, error, column) {
   const kind = column ?? error;
   const isListed = totals.reasons.has(kind) || totals.reasons.size < REASONS_MAX;
   const [key, example] = isListed ? [kind, error] : ["", "other problems"];
   if (!totals.reasons.has(key)) totals.reasons.set(key, { example, line, rows: 0 });
   totals.reasons.get(key).rows += 1;
   totals.rejected += 1;
-  totals.rejectsChars += source.length + error.length;
-  if (totals.rejectsChars <= REJECTS_CHARS_MAX)
-    totals.rejects.push([line, error, structuredClone(source.trimEnd())]);
+  totals.rejectsChars += jsonBytes(fields) + error.length;
+  if (totals.rejectsChars <= REJECTS_CHARS_MAX) totals.rejects.push([line, error, ...fields]);
 }
 
 /** Imports `file`, and passes the totals to `onProgress` after each request. Returns the final totals. */
-export async function importFile({ pack, policy, file }, signal, onProgress) {
+export async function importFile({ pack, policy, file, format }, signal, onProgress) {
   const path = packPath(pack, "policies", policy, "import");
   const totals = { rows: 0, imported: 0, duplicates: 0, labeled: 0, rejected: 0, rejectsChars: 0 };
   Object.assign(totals, { reasons: new Map(), rejects: [], warnings: new Set() });
   // An empty row takes the place of a malformed one, because generated IDs depend on row numbers.
-  const cells = ({ fields, error }) => (error ? [] : fields.map((it) => (it && it !== "\\N" ? it : null)));
-  for await (const { columns, rows, bytes } of readCsv(file)) {
+  const cells = ({ fields, error }) => (error ? [] : fields);
+
+  // Identical rows without an ID are separate events, even if they are in different batches.
+  const hasIds = Boolean(findPolicy(policy, pack)?.id_field);
+  const copies = new Map();
+  let eventColumns = null;
+  const occurrence = (row) => {
+    const event = JSON.stringify(eventColumns.map((column) => cells(row)[column]));
+    copies.set(event, (copies.get(event) ?? -1) + 1);
+    return copies.get(event);
+  };
+
+  for await (const { columns, rows, bytes } of readRows(file, format, (...request) =>
+    send(...request, signal),
+  )) {
     for (const batch of batches(rows)) {
+      eventColumns ??= (await send(path, { columns, rows: [] }, signal)).event_columns;
+      const occurrences = hasIds ? [] : batch.map(occurrence);
       const result = await send(
         path,
-        { columns, rows: batch.map(cells), first_row: totals.rows + 1 },
+        { columns, rows: batch.map(cells), first_row: totals.rows + 1, occurrences },
         signal,
       );
       totals.rows += batch.length;
@@ -85,7 +103,7 @@ function Rejects({ file, totals: { reasons, rejects, rejected } }) {
     { header: "First line", numeric: true, cell: ({ line }) => count(line) },
     { header: "Rows", numeric: true, cell: ({ rows }) => count(rows) },
   ];
-  const save = () => download(`${file.name}.rejects.csv`, toCsv([["line", "error", "row"], ...rejects]));
+  const save = () => download(`${file.name}.rejects.csv`, toCsv(rejects));
   const extent = rejects.length < rejected ? `the first ${count(rejects.length)} ` : "";
   return html`<${Table} label="Rejected rows" rows=${[...reasons.values()]} columns=${columns} />
     <div class="row">

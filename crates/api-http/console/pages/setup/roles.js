@@ -25,10 +25,21 @@ const DEPENDENTS = {
 const TIME_JOINER = " + ";
 const TIME_PARTS_MAX = 4;
 
+const ENCODINGS = [
+  ..."UTF-8 UTF-16LE windows-1250 windows-1251 windows-1252".split(" "),
+  ..."Shift_JIS GBK Big5 EUC-KR".split(" "),
+];
+const SEPARATORS = ["Comma", "Semicolon", "Pipe", "Tab", "Space"];
+const FIRST_ROWS = [
+  ["true", "Column names"],
+  ["false", "An event"],
+];
+
 const NUMBER_FORMATS = [["", "Automatic"], "1234.5", "1,234.5", "1.234,5"];
 const TIME_UNITS = [
   ["1ms", "Milliseconds"],
   ["1s", "Seconds"],
+  ["10s", "10 seconds"],
   ["1m", "Minutes"],
   ["1h", "Hours"],
   ["1d", "Days"],
@@ -45,6 +56,8 @@ export function withLabels(message) {
     ...ROLES,
     entities: "Entities",
     fraud: "Fraud values",
+    separator: "Separator",
+    skip: "Lines to skip",
     time_format: "Time format",
     label_delay: "Label delay",
     number_format: "Number format",
@@ -75,6 +88,9 @@ function assign(options, name, value, columns) {
   for (const role of taken.map((header) => roleOf(header, options, columns))) if (role) set(role, null);
   next.entities &&= next.entities.filter((header) => !taken.includes(header));
 
+  // Without times, the label delay was set to zero.
+  if (name === "time" && options.time === "") delete next.label_delay;
+
   set(name, value);
   return next;
 }
@@ -91,15 +107,44 @@ function Choices({ legend, hint, values, selected, onChange }) {
   </fieldset>`;
 }
 
+/** The options for splitting the file into rows. Each shows the `detected` value until one is `chosen`. */
+export function FormatForm({ chosen, detected = {}, onChange }) {
+  const select = (name, label, choices, parse = String) => {
+    const value = String(chosen[name] ?? detected[name] ?? "");
+    const all = choices.some(([known]) => known === value)
+      ? choices
+      : [[value, value || "Automatic"], ...choices];
+    return html`<${Select} label=${label} options=${all} value=${value}
+      onChange=${(text) => onChange({ [name]: text ? parse(text) : null })} />`;
+  };
+  const setSkip = (text) => onChange({ skip: /^\d{1,6}$/.test(text) ? Number(text) : null });
+
+  return html`<div class="setup-fields">
+    ${select(
+      "encoding",
+      "Encoding",
+      ENCODINGS.map((name) => [name, name]),
+    )}
+    ${select(
+      "separator",
+      "Separator",
+      SEPARATORS.map((name) => [name.toLowerCase(), name]),
+    )}
+    <${TextField} label="Lines to skip" type="number" min="0" placeholder=${String(detected.skip ?? "")}
+      onChange=${setSkip} />
+    ${select("header", "First row", FIRST_ROWS, JSON.parse)}
+  </div>`;
+}
+
 /** Renders a menu for each column of the event time, and one that adds a column. */
-function TimeColumns({ headers, parts, onChange }) {
+function TimeColumns({ headers, parts, none, onChange }) {
   const change = (index) => (header) => {
     const next = index === 0 ? [header] : [...parts.slice(0, index), header, ...parts.slice(index + 1)];
     onChange([...new Set(next)].filter(Boolean).join(TIME_JOINER));
   };
   const menu = (part, index) =>
     index === 0
-      ? html`<${Select} label=${ROLES.time} options=${[["", "Automatic"], ...headers]} value=${part}
+      ? html`<${Select} label=${ROLES.time} options=${[["", none], ...headers]} value=${part}
         onChange=${change(index)} hint="The default time zone is UTC." />`
       : html`<${Select} label="Time part ${index + 1}" options=${[["", "None"], ...headers]} value=${part}
         onChange=${change(index)} hint=${!part && "If the time is split across columns."} />`;
@@ -140,7 +185,8 @@ export function RoleForm({ columns, options, onChange }) {
 
   return html`<div class="setup-fields">
       ${role("id", "None: generate IDs")}
-      <${TimeColumns} headers=${headers} parts=${timeParts} onChange=${set("time")} />
+      <${TimeColumns} headers=${headers} parts=${timeParts} onChange=${set("time")}
+        none=${typeof options.time === "string" ? "None: use the row order" : "Automatic"} />
       ${
         options.time_unit
           ? select("time_unit", "Time unit", TIME_UNITS, "Counted from January 1, 2000.")
@@ -203,16 +249,20 @@ export function RoleForm({ columns, options, onChange }) {
     </div>`;
 }
 
-export function Preview({ rows, columns, options }) {
-  const column = ({ header, sql_type }, index) => {
+const shortened = (text) => (text.length > 40 ? `${text.slice(0, 40)}…` : text);
+
+export function Preview({ columns, options }) {
+  const column = ({ header, sql_type, examples }) => {
     const role = ROLES[roleOf(header, options, columns)];
     const badge = options.entities?.includes(header) ? "Entity" : role;
     return {
       header: html`<div>${header || "(unnamed)"}</div>
         <${Badge} tone=${badge ? "info" : "neutral"}>${badge ?? sql_type.toLowerCase()}<//>`,
       nowrap: true,
-      cell: (row) => (row[index].length > 40 ? `${row[index].slice(0, 40)}…` : row[index]),
+      cell: ({ row }) => shortened(examples[row] ?? "(hidden)"),
     };
   };
-  return html`<${Table} label="First rows" rows=${rows.slice(0, 5)} columns=${columns.map(column)} />`;
+  const length = Math.max(0, ...columns.map(({ examples }) => examples.length));
+  const rows = Array.from({ length }, (_, row) => ({ row }));
+  return html`<${Table} label="First rows" rows=${rows} columns=${columns.map(column)} />`;
 }

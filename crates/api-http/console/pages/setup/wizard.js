@@ -7,31 +7,28 @@ import { readPack } from "../../lib/packs.js";
 import { refreshPolicies } from "../../lib/policies.js";
 import { useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
-import { DAY_MS, RETENTION_MS, iso } from "../../lib/totals.js";
+import { iso } from "../../lib/totals.js";
 import { html, useEffect, useState } from "../../vendor/preact.js";
 import { Backtest, useBacktest } from "../release/backtest.js";
 import { useAnalysis } from "../release/job.js";
 import { Columns } from "./columns.js";
+import { readSample } from "./file.js";
 import { ImportStatus, importFile } from "./import.js";
-import { readSample } from "./sample.js";
 import { TryIt } from "./try-it.js";
 
 const STEPS = ["File", "Columns", "Import", "Backtest"];
 
 function ChooseFile({ onRead }) {
-  const [share, setShare] = useState(0);
-  const read = useMutation(async (file) =>
-    onRead(await readSample(file, (bytes) => setShare(bytes / file.size))),
-  );
+  const read = useMutation(async (file) => onRead({ file, ...(await readSample(file)) }));
   return html`<${Card} title="Start with your own data"
     subtitle="Tollgate generates rules from your past events, and shows what they would have caught.">
     <div class="stack">
       <${FileDrop} label="CSV file" accept=".csv,.tsv,.txt,.gz" onFile=${(file) => file && read.run(file)}
-        hint="A header and one event per row, in any order. The file can be compressed with gzip." />
-      ${read.isPending && html`<progress class="setup-progress" aria-label="Reading" value=${share} />`}
+        hint="One event per row, in any order. The file can be compressed with gzip." />
+      ${read.isPending && html`<progress class="setup-progress" aria-label="Reading" />`}
       <${ActionError} error=${read.error} />
       <p class="muted">
-        Each event needs a time, and an amount or a customer. Add a column that marks fraud to measure
+        Each event should have a time, an amount and a customer. Add a column that marks fraud to measure
         precision and recall. Nothing is stored until you create the pack.
       </p>
     </div>
@@ -60,16 +57,13 @@ function Import({ target, onDone }) {
   <//>`}<//>`;
 }
 
-/** Links to the imported events. Old ones have no totals, so only the Decisions page can show them. */
+/** Links to the imported events. */
 function HistoryLinks({ pack, comparison: { policy: name, after } }) {
   const policy = `${pack}.${name}`;
-  const retainedMs = Date.now() - RETENTION_MS + DAY_MS;
-  const from = iso(Math.max(Date.parse(after.from), retainedMs));
-  const to = iso(Date.parse(after.to) + 1);
-  const chart = html`<${Button} href=${consoleUrl([], { policy, from, to })}>View history in Overview<//>`;
+  const chart = consoleUrl([], { policy, from: after.from, to: iso(Date.parse(after.to) + 1) });
 
   return html`<div class="row">
-    ${Date.parse(after.to) > retainedMs && chart}
+    <${Button} href=${chart}>View history in Overview<//>
     <${Button} href=${decisionsUrl({ policy, from: "all" })}>Browse imported events<//>
   </div>`;
 }

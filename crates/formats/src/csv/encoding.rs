@@ -1,20 +1,55 @@
 //! Converts the text of an event file to UTF-8.
 
-use crate::output::print_warning;
-use anyhow::Context;
 use encoding_rs::{Decoder, Encoding, UTF_8, WINDOWS_1252};
+use serde::{Deserialize, Serialize};
 use std::{
     io::{self, BufRead, Cursor, Read},
-    sync::Once,
+    str::FromStr,
 };
 
-/// A character encoding, such as Windows-1252.
-pub type TextEncoding = &'static Encoding;
+/// A character encoding, such as Shift JIS.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct TextEncoding(&'static Encoding);
 
-/// Parses the value of `--encoding`.
-pub fn parse(label: &str) -> anyhow::Result<TextEncoding> {
-    Encoding::for_label_no_replacement(label.as_bytes())
-        .context("expected an encoding such as utf-8, utf-16le, windows-1250 or shift_jis")
+impl TextEncoding {
+    pub const UTF_8: TextEncoding = TextEncoding(UTF_8);
+    /// The encoding that is assumed for a file that is not UTF-8 and has no byte order mark.
+    pub const WINDOWS_1252: TextEncoding = TextEncoding(WINDOWS_1252);
+
+    pub fn name(self) -> &'static str {
+        self.0.name()
+    }
+
+    /// Returns the encoding that a byte order mark at the start of `bytes` declares.
+    pub(super) fn from_mark(bytes: &[u8]) -> Option<TextEncoding> {
+        Encoding::for_bom(bytes).map(|(encoding, _)| TextEncoding(encoding))
+    }
+}
+
+impl FromStr for TextEncoding {
+    type Err = &'static str;
+
+    fn from_str(label: &str) -> Result<TextEncoding, &'static str> {
+        let encoding = Encoding::for_label_no_replacement(label.as_bytes());
+        encoding
+            .map(TextEncoding)
+            .ok_or("expected an encoding such as utf-8, utf-16le, windows-1250 or shift_jis")
+    }
+}
+
+impl TryFrom<String> for TextEncoding {
+    type Error = &'static str;
+
+    fn try_from(label: String) -> Result<TextEncoding, &'static str> {
+        label.parse()
+    }
+}
+
+impl From<TextEncoding> for String {
+    fn from(encoding: TextEncoding) -> String {
+        encoding.name().to_owned()
+    }
 }
 
 enum State {
@@ -23,25 +58,43 @@ enum State {
     /// The bytes pass unchanged, so that the CSV reader rejects the rows with invalid ones.
     Utf8,
     Converting(Decoder),
-    Ended,
+    Ended(TextEncoding),
 }
 
 /// A reader of UTF-8. Unless the encoding is given, a byte order mark or the first non-ASCII text decides it.
-pub(crate) struct Utf8Reader<R> {
+pub(super) struct Utf8Reader<R> {
     input: R,
     state: State,
     converted: Cursor<String>,
 }
 
 impl<R: BufRead> Utf8Reader<R> {
-    pub(crate) fn new(mut input: R, encoding: Option<TextEncoding>) -> io::Result<Utf8Reader<R>> {
-        let marked = Encoding::for_bom(input.fill_buf()?).map(|(encoding, _)| encoding);
-        let state = match marked.or(encoding) {
+    pub(super) fn new(mut input: R, encoding: Option<TextEncoding>) -> io::Result<Utf8Reader<R>> {
+        let marked = Encoding::for_bom(input.fill_buf()?);
+        input.consume(marked.map_or(0, |(_, length)| length));
+
+        let state = match marked.map(|(encoding, _)| TextEncoding(encoding)).or(encoding) {
             None => State::Undecided,
-            Some(encoding) if encoding == UTF_8 => State::Utf8,
-            Some(encoding) => State::Converting(encoding.new_decoder()),
+            Some(encoding) if encoding == TextEncoding::UTF_8 => State::Utf8,
+            Some(encoding) => State::Converting(encoding.0.new_decoder_without_bom_handling()),
         };
         Ok(Utf8Reader { input, state, converted: Cursor::default() })
+    }
+
+    /// Returns the encoding, once it is decided.
+    pub(super) fn encoding(&self) -> Option<TextEncoding> {
+        match &self.state {
+            State::Undecided => None,
+            State::Utf8 => Some(TextEncoding::UTF_8),
+            State::Converting(decoder) => Some(TextEncoding(decoder.encoding())),
+            State::Ended(encoding) => Some(*encoding),
+        }
+    }
+
+    /// Reads until the encoding is decided. Returns `None` if all text is ASCII.
+    pub(super) fn final_encoding(mut self) -> io::Result<Option<TextEncoding>> {
+        while self.encoding().is_none() && self.read(&mut [0; 4096])? > 0 {}
+        Ok(self.encoding())
     }
 }
 
@@ -52,13 +105,6 @@ fn detect(bytes: &[u8]) -> State {
         return State::Utf8;
     }
 
-    // A command can read its file several times.
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        print_warning(
-            "the file is not UTF-8, so it is read as Windows-1252; to change that, pass --encoding",
-        );
-    });
     State::Converting(WINDOWS_1252.new_decoder_without_bom_handling())
 }
 
@@ -68,7 +114,7 @@ impl<R: BufRead> Read for Utf8Reader<R> {
             let bytes = self.input.fill_buf()?;
             match &mut self.state {
                 State::Utf8 => return self.input.read(out),
-                State::Ended => return Ok(0),
+                State::Ended(_) => return Ok(0),
                 State::Undecided => match Encoding::ascii_valid_up_to(&bytes[..bytes.len().min(out.len())]) {
                     0 if !bytes.is_empty() && !out.is_empty() => self.state = detect(bytes),
                     ascii => return self.input.read(&mut out[..ascii]),
@@ -80,12 +126,12 @@ impl<R: BufRead> Read for Utf8Reader<R> {
                     if is_invalid {
                         let name = decoder.encoding().name();
                         return Err(io::Error::other(format!(
-                            "it is not valid {name}; pass another --encoding"
+                            "it is not valid {name}; specify another encoding"
                         )));
                     }
 
                     if bytes.is_empty() {
-                        self.state = State::Ended;
+                        self.state = State::Ended(TextEncoding(decoder.encoding()));
                     }
                     self.input.consume(read);
                     self.converted = Cursor::new(text);
@@ -111,7 +157,7 @@ mod tests {
             (b"\x93\x8c\x8b\x9e", Some("shift_jis"), "東京"),
         ] {
             let input = io::BufReader::with_capacity(7, bytes);
-            let reader = Utf8Reader::new(input, label.map(|label| parse(label).unwrap())).unwrap();
+            let reader = Utf8Reader::new(input, label.map(|label| label.parse().unwrap())).unwrap();
             assert_eq!(io::read_to_string(reader).unwrap(), expected);
         }
     }

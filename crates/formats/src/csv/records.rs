@@ -1,11 +1,10 @@
 //! The CSV reader for all commands that read data files. It is stricter than a spreadsheet: an unclosed quote
 //! is a fatal error, because it would silently merge the following rows into one value.
 
+use super::fields::{FieldDecoder, FieldEnd, Syntax, Trim, is_line_break};
 use csv::{ByteRecord, StringRecord};
 use std::io::BufRead;
-use tollgate_config::limits::FRAME_BYTES_MAX;
-use tollgate_formats::csv::{FieldDecoder, FieldEnd, Syntax, Trim, is_line_break};
-use tollgate_schema::types::VALUE_BYTES_MAX;
+use tollgate_schema::{codec::frame::FRAME_BYTES_MAX, types::VALUE_BYTES_MAX};
 
 /// Limit on the fields of a record, above the column count of any table.
 const FIELDS_MAX: usize = 4096;
@@ -42,6 +41,14 @@ pub enum ReadError {
     Io(#[from] std::io::Error),
     #[error("line {line}: quoted field {problem}")]
     OpenQuote { line: u64, field: usize, problem: &'static str },
+    #[error("line {0} or the next one is too long; shorten its text fields")]
+    LongLine(u64),
+    #[error("the file is empty; expected a header and at least one row")]
+    Empty,
+    #[error("invalid header: {0}")]
+    Header(String),
+    #[error("this is not a CSV file; save a spreadsheet as CSV, or set the encoding if it is UTF-16")]
+    NotText,
 }
 
 /// A streaming reader of records.
@@ -49,7 +56,9 @@ pub struct Records<R> {
     input: R,
     syntax: Syntax,
     /// The current line.
-    line: u64,
+    pub(super) line: u64,
+    /// The number of bytes that were consumed.
+    pub(super) offset: usize,
     /// An empty record to reuse.
     spare: Option<ByteRecord>,
     /// The bytes and fields of the previous record. The next one is usually similar.
@@ -61,13 +70,30 @@ impl<R: BufRead> Records<R> {
     pub fn new(input: R, separator: u8) -> Records<R> {
         let field_bytes_max = VALUE_BYTES_MAX as usize;
         let syntax = Syntax { separator, trim: Trim::AfterQuotes, field_bytes_max, ..Syntax::default() };
-        Records { input, syntax, line: 1, spare: None, previous_size: (0, 0), ended: false }
+        Records { input, syntax, line: 1, offset: 0, spare: None, previous_size: (0, 0), ended: false }
     }
 
     /// Treats quotes as ordinary characters.
     pub fn without_quoting(mut self) -> Records<R> {
         self.syntax.quote = None;
         self
+    }
+
+    pub(super) fn input(&self) -> &R {
+        &self.input
+    }
+
+    pub(super) fn is_at_end(&self) -> bool {
+        self.ended
+    }
+
+    /// Skips the first lines, regardless of their quotes.
+    pub(super) fn skip_lines(&mut self, count: u32) -> std::io::Result<()> {
+        while self.line <= count.into() && !self.ended {
+            self.skip_while(|byte| !is_line_break(byte))?;
+            self.skip_while(is_line_break)?;
+        }
+        Ok(())
     }
 
     /// Returns the next record, skipping empty lines, or `None` at the end of the file.
@@ -152,9 +178,11 @@ impl<R: BufRead> Records<R> {
 
                 let consumed = available - rest.len();
                 self.input.consume(consumed);
+                self.offset += consumed;
                 return result;
             }
             self.input.consume(available);
+            self.offset += available;
         }
     }
 
@@ -168,6 +196,7 @@ impl<R: BufRead> Records<R> {
                     self.line += u64::from(byte == b'\r' || byte == b'\n' && previous != b'\r');
                     previous = byte;
                     self.input.consume(1);
+                    self.offset += 1;
                 }
                 Some(_) => break,
             }
