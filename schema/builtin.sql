@@ -395,7 +395,7 @@ CREATE TABLE TOLLGATE_KEY_INDEXER (
   PRIMARY KEY (ID)
 );
 
--- Decision totals per minute, hour and UTC day. The rows of all parts and partitions add up.
+-- Decision totals per minute. The rows of all parts and partitions add up.
 CREATE TABLE TOLLGATE_TOTALS (
   WIDTH_US       BIGINT              NOT NULL,
   AT             TIMESTAMP           NOT NULL,  -- the start of the period
@@ -530,3 +530,14 @@ CREATE TABLE TOLLGATE_CONTROL_DRAWS (
   AT             TIMESTAMP           NOT NULL,
   PRIMARY KEY (ID)
 ) USING TTL 24 HOURS ON COLUMN AT;
+
+-- Decision totals per hour and UTC day, with the columns of TOLLGATE_TOTALS. They outlast the minutes.
+CREATE TABLE TOLLGATE_ROLLUPS (
+  WIDTH_US       BIGINT              NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,
+  PART           INTEGER             NOT NULL,
+  CELLS          VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (WIDTH_US, AT, POLICY, PART)
+) TIERED USING TTL 36500 DAYS ON COLUMN AT;
+CREATE INDEX TOLLGATE_ROLLUPS_IN_ORDER ON TOLLGATE_ROLLUPS (WIDTH_US, AT);

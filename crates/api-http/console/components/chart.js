@@ -1,7 +1,7 @@
 // Line, area and bar charts, drawn by uPlot. The legend and the tooltip are HTML for accessibility.
 
 import { seriesColor } from "../lib/actions.js";
-import { minute, number, weekday } from "../lib/format.js";
+import { date, isThisYear, minute, number, weekday } from "../lib/format.js";
 import { useLatest } from "../lib/hooks.js";
 import { createStore, useStore } from "../lib/store.js";
 import { html, useLayoutEffect, useRef, useState } from "../vendor/preact.js";
@@ -38,7 +38,8 @@ const swatch = ({ type, color }) => html`<span class="swatch swatch-${type ?? "l
 
 function Tooltip({ chart, plot, index }) {
   const { x, series, markers, time, xLabel = "" } = chart;
-  const formatX = chart.formatX ?? (time ? (at) => `${weekday(at)}, ${minute(at)}` : number);
+  const formatX =
+    chart.formatX ?? (time ? (at) => `${isThisYear(at) ? weekday(at) : date(at)}, ${minute(at)}` : number);
   const left = plot.over.offsetLeft + plot.cursor.left;
   const style = left < plot.width / 2 ? { left: `${left + 12}px` } : { right: `${plot.width - left + 12}px` };
   const row = (item) => {

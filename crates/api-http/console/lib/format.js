@@ -41,11 +41,10 @@ export const day = timeFormat({ day: "numeric", month: "short" });
 export const weekday = timeFormat({ weekday: "short", day: "numeric", month: "short" });
 export const date = timeFormat({ day: "numeric", month: "short", year: "numeric" });
 
+export const isThisYear = (at) => new Date(at).getFullYear() === new Date().getFullYear();
+
 /** Formats a date and time, omitting the current year. */
-export const dateTime = orDash((at) => {
-  const isThisYear = new Date(at).getFullYear() === new Date().getFullYear();
-  return `${isThisYear ? day(at) : date(at)}, ${clock(at)}`;
-});
+export const dateTime = orDash((at) => `${isThisYear(at) ? day(at) : date(at)}, ${clock(at)}`);
 
 const UNITS = Object.entries({ day: 86_400_000, hour: 3_600_000, minute: 60_000, second: 1000 });
 

@@ -24,7 +24,7 @@ use tollgate_casework::{
     search::{
         cells::{self, AMOUNT_SCALE, Cell, Cells, MINUTE_US, Measure, floor},
         filter::{EARLIEST_US, Filter, LATEST_US},
-        totals::{RETENTION_DAYS, TotalsQuery, TotalsRead},
+        totals::{MINUTE_RETENTION_DAYS, TotalsQuery, TotalsRead},
     },
 };
 use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn, security::Caller};
@@ -90,6 +90,9 @@ struct TotalsRow {
     rule: Option<String>,
     /// The number of decisions.
     count: i64,
+    /// The number that were imported, which no rule evaluated. They are included in `count`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported: Option<i64>,
     /// The number with a label, or null if labels are masked.
     labeled: Option<i64>,
     /// The number with a fraud label, or null if labels are masked.
@@ -144,7 +147,7 @@ async fn count_decisions(
     QueryParams(groups): QueryParams<GroupParams>,
 ) -> Result<Json<TotalsReport>> {
     budget::offload_handler().await;
-    let (filter, mut warnings) = filter.resolve(&context, &caller)?;
+    let (filter, mut warnings) = filter.resolve(&context, &caller, None).await?;
     let now_us = clock::wall_us();
     let (query, by_policy) = groups.query(filter, now_us)?;
 
@@ -237,14 +240,14 @@ async fn read_stored(
     warnings: &mut Vec<String>,
 ) -> Result<Cells> {
     let Filter { from_us, to_us, .. } = query.filter;
-    let retained_us = floor(now_us, MICROS_PER_DAY) - RETENTION_DAYS * MICROS_PER_DAY;
-    if from_us < retained_us {
+    if query.needs_expired_minutes(now_us) {
         warnings.push(format!(
-            "totals are retained for {RETENTION_DAYS} days; earlier decisions are not counted"
+            "totals per minute are retained for {MINUTE_RETENTION_DAYS} days, so earlier partial hours are not \
+             counted; use whole hours in UTC for the range and the interval"
         ));
     }
 
-    let mut positions = vec![from_us.max(retained_us); context.router.ring().partitions().into()];
+    let mut positions = vec![from_us; context.router.ring().partitions().into()];
     let mut sum = Cells::default();
     let mut is_complete = true;
     while positions.iter().any(|from_us| *from_us < to_us) {
@@ -375,6 +378,7 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
             }
             Measure::MissingField => *row.missing.entry(cell.name.to_string()).or_default() += cell.count,
             Measure::MissingAny => *row.missing_any.get_or_insert(0) += cell.count,
+            Measure::Imported => *row.imported.get_or_insert(0) += cell.count,
             Measure::Shadowed => *row.shadowed.get_or_insert(0) += cell.count,
             Measure::ShadowChanged => *row.shadow_changed.get_or_insert(0) += cell.count,
         }

@@ -187,6 +187,7 @@ impl Mover<'_> {
             | "TOLLGATE_RELABELED"
             | "TOLLGATE_SEARCH_BLOCKS"
             | "TOLLGATE_TOTALS"
+            | "TOLLGATE_ROLLUPS"
             | "TOLLGATE_TALLIES"
             | "TOLLGATE_KEY_BLOCKS"
             | "TOLLGATE_KEY_INDEXER" => Ok(()),

@@ -152,6 +152,7 @@ fn every_system_table_has_a_placement() {
             "TOLLGATE_KEY_INDEXER",
             "TOLLGATE_COMMENT_WORDS",
             "TOLLGATE_TOTALS",
+            "TOLLGATE_ROLLUPS",
             "TOLLGATE_TALLIES",
         ]
         .contains(&&*table.name);

@@ -1,4 +1,4 @@
-//! Additive counts and amounts of decisions, in memory and in `TOLLGATE_TOTALS`.
+//! Additive counts and amounts of decisions, in memory and in the tables of totals.
 
 use super::{partition::Entry, varint};
 use rustc_hash::FxHashMap;
@@ -28,16 +28,19 @@ pub enum Measure {
     Shadowed,
     /// Those for which the shadow rules chose another action.
     ShadowChanged,
+    /// Those that were imported, so that no rule evaluated them.
+    Imported,
 }
 
 impl Measure {
-    const ALL: [Measure; 6] = [
+    const ALL: [Measure; 7] = [
         Self::Decisions,
         Self::Rule,
         Self::MissingField,
         Self::MissingAny,
         Self::Shadowed,
         Self::ShadowChanged,
+        Self::Imported,
     ];
 }
 
@@ -168,7 +171,10 @@ impl Cells {
             Some(policy) => self.number(&policy.id.full_name),
             None => self.number(&format!("{}.{}", outline.pack, stored_name(&outline.policy))),
         };
-        let action = self.number(outline.action);
+
+        // A file can have any number of other actions, each of which would enlarge the rows of totals.
+        let is_foreign = outline.is_imported && outline.outcome == Outcome::None;
+        let action = self.number(if is_foreign { "" } else { outline.action });
         let currency = self.number(&currency);
         let start_us = floor(outline.decided_us, MINUTE_US);
 
@@ -182,6 +188,10 @@ impl Cells {
         add(Measure::Decisions, "");
         for rule in outline.rules.iter() {
             add(Measure::Rule, rule);
+        }
+
+        if outline.is_imported {
+            add(Measure::Imported, "");
         }
 
         // Missing fields indicate a fault in a live integration, which a file is not.

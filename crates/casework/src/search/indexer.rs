@@ -14,10 +14,7 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::{
         table_ids_in,
-        tables::{
-            Tables, TollgateIndexer, TollgateRelabeled, TollgateRelabeledRef, TollgateTotals,
-            TollgateTotalsRef,
-        },
+        tables::{Tables, TollgateIndexer, TollgateRelabeled, TollgateRelabeledRef, TollgateTotalsRef},
     },
     system_call::system_call,
     transaction::Tx,
@@ -365,9 +362,7 @@ pub fn repartition<E: From<Abort>>(
     let mut end_us = EARLIEST_US;
     for (source, target) in sources.into_iter().zip((0..targets).cycle()) {
         for width_us in totals::WIDTHS_US {
-            for row in
-                source.rows(TollgateTotals::ID, Some(width_us), EARLIEST_US..LATEST_US, Direction::Forward)
-            {
+            for row in totals::rows(source, width_us, EARLIEST_US..LATEST_US) {
                 let cells = cells::decode(TollgateTotalsRef::from(row.row()).cells())?;
                 apply(target, &|tx| totals::store(tx, width_us, &cells))?;
             }

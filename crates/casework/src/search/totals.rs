@@ -11,18 +11,18 @@ use bytes::Bytes;
 use std::ops::Range;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateTotals, TollgateTotalsRef},
+    builtin::tables::{Tables, TollgateRollups, TollgateTotals, TollgateTotalsRef},
     system_call::{message, system_call},
     transaction::{Outcome, Tx},
 };
 use tollgate_rules::{Policies, runtime::stored_decision::DecisionHeader};
-use tollgate_storage::tier::Direction;
+use tollgate_schema::timestamp::MICROS_PER_DAY;
+use tollgate_storage::tier::{Direction, RowStream};
 
 /// The periods for which totals are stored. Each is a multiple of the previous one.
 pub(super) const WIDTHS_US: [i64; 3] = [MINUTE_US, 60 * MINUTE_US, 24 * 60 * MINUTE_US];
-/// The number of days for which totals are available. The TTL is longer, because it counts from the start of
-/// a period.
-pub const RETENTION_DAYS: i64 = 400;
+/// The number of days for which totals per minute are available. Their TTL is slightly longer.
+pub const MINUTE_RETENTION_DAYS: i64 = 400;
 /// The size from which a row takes no more cells.
 const ROW_BYTES: usize = 128 << 10;
 /// The maximum number of cells that are added to a row at once.
@@ -30,11 +30,24 @@ const ADDED_CELLS_MAX: usize = 512;
 /// The maximum work that a read spends on decisions that the indexer has not reached, and again on labels.
 const BACKLOG_WORK_MAX: u32 = 16_384;
 
+/// Returns the time before which only totals per hour and per day are available.
+pub(super) fn minutes_start_us(now_us: i64) -> i64 {
+    floor(now_us, MICROS_PER_DAY) - MINUTE_RETENTION_DAYS * MICROS_PER_DAY
+}
+
+/// Streams the stored totals of one width. Both tables have the columns of [`TollgateTotalsRef`].
+pub(super) fn rows(partition: Partition<'_>, width_us: i64, times: Range<i64>) -> RowStream<'_> {
+    let table = if width_us == MINUTE_US { TollgateTotals::ID } else { TollgateRollups::ID };
+    partition.rows(table, Some(width_us), times, Direction::Forward)
+}
+
 /// Adds cells that are one minute wide to the totals of all widths.
 pub(super) fn store_minutes(tx: &mut Tx<'_>, minutes: &Cells) -> Result<(), Abort> {
     for width_us in WIDTHS_US {
+        let from_us = if width_us == MINUTE_US { minutes_start_us(tx.now_us()) } else { i64::MIN };
+        let retained = minutes.iter().filter(|cell| cell.start_us >= from_us);
         let mut cells: Vec<_> =
-            minutes.iter().map(|cell| Cell { start_us: floor(cell.start_us, width_us), ..cell }).collect();
+            retained.map(|cell| Cell { start_us: floor(cell.start_us, width_us), ..cell }).collect();
         cells.sort_by_key(|cell| (cell.start_us, cell.policy));
 
         for row in
@@ -54,19 +67,32 @@ pub(super) fn store(tx: &mut Tx<'_>, width_us: i64, cells: &[Cell<'_>]) -> Resul
         let at = added[0].start_us;
         let policy = added[0].policy;
         let mut sum = Cells::default();
-        while let Some(row) = tx.read().tollgate_totals().get(width_us, at, policy, part) {
-            if row.cells().len() < ROW_BYTES {
-                sum.extend(cells::decode(row.cells())?);
+        while let Some(stored) = stored_cells(tx, width_us, at, policy, part) {
+            if stored.len() < ROW_BYTES {
+                sum.extend(cells::decode(&stored)?);
                 break;
             }
             part += 1;
         }
 
         sum.extend(added.iter().copied());
-        tx.tollgate_totals().upsert(TollgateTotals { width_us, at, policy, part, cells: &sum.encode() })?;
+        let cells = &sum.encode();
+        if width_us == MINUTE_US {
+            tx.tollgate_totals().upsert(TollgateTotals { width_us, at, policy, part, cells })?;
+        } else {
+            tx.tollgate_rollups().upsert(TollgateRollups { width_us, at, policy, part, cells })?;
+        }
     }
 
     Ok(())
+}
+
+fn stored_cells(tx: &mut Tx<'_>, width_us: i64, at: i64, policy: &str, part: i32) -> Option<Vec<u8>> {
+    if width_us == MINUTE_US {
+        Some(tx.read().tollgate_totals().get(width_us, at, policy, part)?.cells().to_vec())
+    } else {
+        Some(tx.read().tollgate_rollups().get(width_us, at, policy, part)?.cells().to_vec())
+    }
 }
 
 message! {
@@ -133,7 +159,7 @@ fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> 
             return Ok(last_us);
         }
 
-        for row in partition.rows(TollgateTotals::ID, Some(width_us), times, Direction::Forward) {
+        for row in rows(partition, width_us, times) {
             let row = TollgateTotalsRef::from(row.row());
             if work > call.work && row.at() > last_us {
                 return Ok(row.at());
@@ -152,6 +178,14 @@ fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> 
 }
 
 impl TotalsQuery {
+    /// Returns whether a bucket includes part of an hour whose totals per minute have expired.
+    pub fn needs_expired_minutes(&self, now_us: i64) -> bool {
+        let periods = self.periods(self.filter.from_us);
+        periods
+            .iter()
+            .any(|(width_us, times)| *width_us == MINUTE_US && times.start < minutes_start_us(now_us))
+    }
+
     fn bucket_of(&self, time_us: i64) -> i64 {
         self.filter.from_us + floor(time_us - self.filter.from_us, self.interval_us)
     }

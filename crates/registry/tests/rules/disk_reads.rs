@@ -9,7 +9,7 @@ use tollgate_casework::{
         indexer::{CountStep, IndexStep, STEP_WORK},
     },
 };
-use tollgate_procedures::builtin::tables::TollgateTotalsRef;
+use tollgate_procedures::builtin::tables::TollgateRollupsRef;
 use tollgate_registry::schema_change::SchemaChange;
 use tollgate_rules::runtime::retention;
 use tollgate_schema::{catalog::PackDef, value::Value};
@@ -72,10 +72,10 @@ impl Fixture {
             while database.call_system_in(partition, &IndexStep { work: 64 }).unwrap() {}
         }
 
-        let table = database.catalog().find("TOLLGATE_TOTALS").unwrap();
+        let table = database.catalog().find("TOLLGATE_ROLLUPS").unwrap();
         let mut totals = [0; 2];
         for row in database.stores_mut().iter().flat_map(|store| store.scan(table)) {
-            let row = TollgateTotalsRef::from(row.row());
+            let row = TollgateRollupsRef::from(row.row());
             for cell in cells::decode(row.cells()).unwrap().iter() {
                 if row.width_us() == DAY_US && cell.measure == Measure::Decisions {
                     totals[0] += cell.count;

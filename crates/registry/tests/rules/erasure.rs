@@ -37,8 +37,13 @@ fn erasure_finds_data_of_renamed_policies_and_ledgers() {
 
 /// Applies `change` to the pack, erases a wallet, and checks that the tables return to their earlier state.
 fn erase_after(change: impl FnOnce(&mut PackDef)) {
-    const RETAINED_TABLES: [&str; 4] =
-        ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_LAYOUTS", "TOLLGATE_RULESETS", "TOLLGATE_TOTALS"];
+    const RETAINED_TABLES: [&str; 5] = [
+        "TOLLGATE_DEPLOYMENTS",
+        "TOLLGATE_LAYOUTS",
+        "TOLLGATE_RULESETS",
+        "TOLLGATE_TOTALS",
+        "TOLLGATE_ROLLUPS",
+    ];
 
     let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
     let view =

@@ -1,14 +1,16 @@
-//! Compares decision search and totals with a brute-force model, and checks that their work is bounded.
+//! Compares searches, groups and totals with a brute-force model, and checks that their work is bounded.
 
 use super::{operations::DAY_US, *};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::collections::BTreeMap;
 use tollgate_analysis::{
+    groups::{GroupOrder, Groups},
     import::{ImportEvents, ImportedEvent, RowStatus},
     mapping::PastEvent,
 };
 use tollgate_casework::search::{
     cells::{self, AMOUNT_SCALE, MINUTE_US, Measure, floor},
+    fields::{Comparison, Condition, FieldFilter, PolicyScope},
     filter::{EntityFilter, Filter},
     indexer::IndexStep,
     keys,
@@ -32,12 +34,14 @@ const ENTITIES: [&str; 3] = ["user", "device", "shop"];
 /// Each rule with its points. A rule matches if its bit of the event's flags is set.
 const RULES: [(&str, u16); 3] = [("a", 10), ("b", 30), ("c", 55)];
 const LABELS: [Option<&str>; 4] = [None, Some("fraud"), Some("Chargeback"), Some("fine")];
+const CONDITIONS: &str = "code=EUR code!=EUR code>EUR cents=null cents!=null cents!=-3 cents<40 cents>=40 \
+    cents<=60 twice>99.5 twice=-6 twice=null d=2 s>4";
 
 fn pack() -> PackDef {
     let table = |name| {
         format!(
             "CREATE TABLE {name} (at TIMESTAMP NOT NULL, id BIGINT NOT NULL, flags BIGINT, u BIGINT NOT NULL,
-                d BIGINT, s BIGINT, cents BIGINT, code VARCHAR(3), label VARCHAR(16));
+                d BIGINT, s BIGINT, cents BIGINT, code VARCHAR(3), label VARCHAR(16), twice BIGINT);
             PARTITION TABLE {name} ON COLUMN u;
             CREATE INDEX {name}_u ON {name} (u, at); CREATE INDEX {name}_d ON {name} (d, at);"
         )
@@ -54,7 +58,8 @@ fn pack() -> PackDef {
                 {{ from = 0, level = 'L', action = 'PASS' }}]
             [score]
             [event]\ntable = '{name}'\ntime = 'at'\ntime_mode = '{name}'\nid = 'id'\nlabel = 'label'
-            fraud = ['fraud', 'chargeback']\nmoney = 'cents'\ncurrency_column = 'code'\n{rules}"
+            fraud = ['fraud', 'chargeback']\nmoney = 'cents'\ncurrency_column = 'code'
+            columns.twice = 'cents * 2'\n{rules}"
         );
 
         (format!("{name}.toml"), text)
@@ -95,7 +100,40 @@ impl Event {
         self.label.map(|label| label != "fine")
     }
 
+    fn field(&self, name: &str) -> Option<String> {
+        let number = match name {
+            "code" => return Some(self.currency.to_string()),
+            "cents" => self.cents,
+            "twice" => self.cents.map(|cents| cents * 2),
+            "d" => Some(self.keys[1]),
+            _ => Some(self.keys[2]),
+        };
+        number.map(|number| number.to_string())
+    }
+
+    fn meets(&self, Condition { field, comparison, value }: &Condition) -> bool {
+        let Some(value) = value else {
+            return self.field(field).is_none() == (*comparison == Comparison::Equal);
+        };
+        let Some(own) = self.field(field) else { return false };
+        let order =
+            value.parse().map_or(own.cmp(value), |value| own.parse::<f64>().unwrap().total_cmp(&value));
+
+        match comparison {
+            Comparison::Equal => order.is_eq(),
+            Comparison::NotEqual => order.is_ne(),
+            Comparison::Less => order.is_lt(),
+            Comparison::LessOrEqual => order.is_le(),
+            Comparison::Greater => order.is_gt(),
+            Comparison::GreaterOrEqual => order.is_ge(),
+        }
+    }
+
     fn matches(&self, filter: &Filter) -> bool {
+        let has_fields = |fields: &FieldFilter| {
+            fields.scopes.iter().any(|scope| scope.policy == self.policy && scope.rulesets.is_none())
+                && fields.conditions.iter().all(|condition| self.meets(condition))
+        };
         let has_key = |entity: &EntityFilter| {
             let is_selected =
                 |index: usize| entity.entities.contains(&format!("p.{}.{}", self.policy, ENTITIES[index]));
@@ -109,6 +147,7 @@ impl Event {
             && filter.min_score <= self.score()
             && filter.max_score.is_none_or(|max| self.score().is_some_and(|score| score <= max))
             && filter.entity.as_ref().is_none_or(has_key)
+            && filter.fields.as_ref().is_none_or(has_fields)
             && filter.label.as_deref().is_none_or(|wanted| match wanted {
                 ":none" => self.label.is_none(),
                 ":any" => self.label.is_some(),
@@ -231,6 +270,7 @@ impl World {
             "TOLLGATE_DECISIONS_OF_REPLAY",
             "TOLLGATE_SEARCH_BLOCKS",
             "TOLLGATE_TOTALS",
+            "TOLLGATE_ROLLUPS",
         ];
         let tables = names.map(|name| self.database.catalog().find(name).unwrap()).into();
         let options = FlushOptions { tables: &tables, bytes_min: 0, cache: &SegmentCache::new(1 << 20) };
@@ -341,6 +381,76 @@ impl World {
         }
     }
 
+    fn field_filter(&mut self) -> FieldFilter {
+        let all = Vec::from_iter(CONDITIONS.split(' '));
+        let texts = Vec::from_iter((0..self.pick(&[0, 1, 1, 2])).map(|_| self.pick(&all)));
+        let conditions = texts.into_iter().flat_map(|text| Condition::parse_list(text).unwrap()).collect();
+
+        // No decision has the ruleset 0.
+        let policies = self.pick(&[&POLICIES[..], &POLICIES[..], &POLICIES[1..]]);
+        let scopes = policies.iter().map(|policy| PolicyScope {
+            pack: "p".into(),
+            policy: policy.to_string(),
+            rulesets: self.random.random_ratio(1, 8).then(|| vec![0]),
+        });
+
+        FieldFilter { conditions, group_by: None, scopes: scopes.collect() }
+    }
+
+    fn check_groups(&mut self) {
+        let field = self.pick(&["code", "cents", "twice", "d"]);
+        let fields = FieldFilter { group_by: Some(field.into()), ..self.field_filter() };
+        let filter = Filter { fields: Some(fields), ..self.filter() };
+        let order = self.pick(&[GroupOrder::Decisions, GroupOrder::Declined, GroupOrder::Frauds]);
+        let limit = self.pick(&[2, 1000]);
+
+        let mut groups = Groups::new(self.database.now_us);
+        for hit in self.search(&filter, 50, 60).0 {
+            groups.add(self.database.registry().policies(), hit).unwrap();
+        }
+
+        // The counts are those of decisions, declines, frauds and unknown outcomes.
+        let mut expected = BTreeMap::<_, ([u64; 4], BTreeMap<String, i64>)>::new();
+        for event in self.events.iter().filter(|event| !event.is_deleted && event.matches(&filter)) {
+            let (counts, amounts) = expected.entry(event.field(field)).or_default();
+            let is_declined = event.action() == "BLOCK";
+            let flags =
+                [true, is_declined, event.is_fraud() == Some(true), is_declined && event.label.is_none()];
+            for (count, flag) in counts.iter_mut().zip(flags) {
+                *count += u64::from(flag);
+            }
+
+            let unit = format!("p.{} {}", event.policy, event.currency);
+            *amounts.entry(unit).or_default() += event.cents.unwrap_or(0);
+        }
+        assert_eq!(groups.count(), expected.len(), "{filter:?}");
+
+        let mut expected = Vec::from_iter(expected);
+        expected.sort_by_key(|(_, ([decisions, declined, frauds, _], _))| {
+            let count = match order {
+                GroupOrder::Declined => declined,
+                GroupOrder::Frauds => frauds,
+                _ => decisions,
+            };
+            std::cmp::Reverse((*count, *decisions))
+        });
+        expected.truncate(limit);
+
+        let found = groups.top(order, limit).into_iter().map(|group| {
+            let totals = group.totals;
+            let accuracy = totals.accuracy.unwrap();
+            let amounts = totals.amounts.into_iter().map(|sum| {
+                let amount = serde_json::json!(sum.amount).as_f64().unwrap() as i64;
+                (format!("{} {}", sum.policy, sum.currency.unwrap()), amount)
+            });
+            (
+                group.value,
+                ([totals.decisions, totals.declined, accuracy.frauds, accuracy.unknown], amounts.collect()),
+            )
+        });
+        assert_eq!(Vec::from_iter(found), expected, "{filter:?}");
+    }
+
     fn check_search(&mut self) {
         let mut filter = self.filter();
         let types = self.pick(&[&ENTITIES[..1], &ENTITIES[1..2], &ENTITIES]);
@@ -353,6 +463,7 @@ impl World {
             .unwrap_or((None, None));
         filter.min_score = min_score;
         filter.max_score = max_score;
+        filter.fields = self.random.random_ratio(1, 3).then(|| self.field_filter());
 
         let limit = self.pick(&[3, 50]);
         let work = self.pick(&[5, 60, 4096]);
@@ -387,6 +498,9 @@ impl World {
             let missing = (event.cents.is_none() && !by_rule && !event.is_imported).then_some(("", "cents"));
             let names = if by_rule { rules.collect() } else { vec![""] };
 
+            if event.is_imported && !by_rule {
+                add(start_us, [event.policy, event.action(), "", ""], event.is_fraud(), -1, 0);
+            }
             for (currency, name) in names.into_iter().map(|name| (event.currency, name)).chain(missing) {
                 let names = [event.policy, event.action(), currency, name];
                 add(start_us, names, event.is_fraud(), -1, -i128::from(amount) * AMOUNT_SCALE);
@@ -416,7 +530,7 @@ impl World {
 }
 
 #[test]
-fn searches_and_totals_match_the_model() {
+fn searches_groups_and_totals_match_the_model() {
     for seed in 0..6 {
         let mut world = World::new(seed);
         world.add(0, [0; 3], None);
@@ -425,6 +539,7 @@ fn searches_and_totals_match_the_model() {
                 world.change();
             }
             world.check_search();
+            world.check_groups();
             world.check_totals();
         }
     }

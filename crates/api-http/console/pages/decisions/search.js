@@ -26,12 +26,15 @@ import {
   actionSeries,
   imported,
   isImported,
+  readExtent,
   readSeries,
   sum,
   warningsOf,
 } from "../../lib/totals.js";
 import { h, html, useRef, useState } from "../../vendor/preact.js";
+import { FieldControls } from "./fields.js";
 import { Filters, filterOf } from "./filters.js";
+import { Groups } from "./groups.js";
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
@@ -54,26 +57,30 @@ async function readPage(params, cursor, signal) {
     cursor = response.next_cursor;
   } while (cursor && decisions.length < PAGE_SIZE && responses.length < REQUESTS_MAX && !signal.aborted);
   const isPartial = Boolean(cursor) && decisions.length < PAGE_SIZE;
-  return { ...responses.at(-1), params, decisions, isPartial, warnings: warningsOf(responses) };
+  const isCostly = responses.length > 1;
+  return { ...responses.at(-1), params, decisions, isPartial, isCostly, warnings: warningsOf(responses) };
 }
 
 async function readHistogram(range, filter) {
-  const buckets = new Buckets(range);
+  // All time includes imported history, whatever its age.
+  const extent =
+    !range.from && (await readExtent({ policy: filter.policy }, Date.parse(range.to) || undefined));
+  const buckets = new Buckets(extent ? { ...range, from: extent.from } : range);
   return { buckets, ...(await readSeries(buckets, { ...filter, group_by: "action" })) };
 }
 
 export function DecisionSearch() {
   const [params, setParams] = useParams();
-  const { from = params.to ? "all" : "-30d", to, cursor, paused, decision, at } = params;
+  const { from = params.to ? "all" : "-30d", to, cursor, paused, decision, at, by, sort } = params;
   const [filter, range] = [filterOf(params), { from: from === "all" ? null : from, to }];
   const key = JSON.stringify([filter, range]);
   // A search that reaches the server's work limit is too expensive to repeat.
-  const [partialKey, setPartialKey] = useState(null);
-  const canUpdate = !to && !cursor && partialKey !== key;
+  const [costlyKey, setCostlyKey] = useState(null);
+  const canUpdate = !to && !cursor && costlyKey !== key;
   const isLive = canUpdate && !paused;
   const load = async (signal) => {
     const found = await readPage({ ...filter, ...resolveRange(range) }, cursor, signal);
-    if (found.isPartial) setPartialKey(key);
+    if (found.isCostly) setCostlyKey(key);
     return found;
   };
   const page = useQuery(load, [key, cursor], { pollMs: isLive ? POLL_MS : 0 });
@@ -109,6 +116,8 @@ export function DecisionSearch() {
       <${Button} icon="download" href=${exportUrl} download disabled=${!exportUrl}>Export CSV<//>
     <//>
     <${Filters} filter=${filter} seen=${histogram.data?.rows ?? []} onChange=${search} />
+    <${FieldControls} filter=${filter} by=${by} onChange=${search} />
+    ${by && html`<${Groups} key=${key + by + sort} ...${{ filter, range, by, sort }} onChange=${search} />`}
     <${Async} query=${page}>${results}<//>
     ${decision && html`<${DecisionPanel} id=${decision} at=${at} onClose=${() => onSelect(null)} />`}`;
 }

@@ -2,7 +2,7 @@
 
 import { formatMoney, majorUnits } from "../../lib/money.js";
 import { findPolicy, fullName } from "../../lib/policies.js";
-import { decided, declined, share, sum } from "../../lib/totals.js";
+import { decided, declined, evaluated, share, sum } from "../../lib/totals.js";
 
 /** Minimum number of decisions from which a baseline is computed. */
 const BASELINE_DECISIONS_MIN = 100;
@@ -54,7 +54,7 @@ export function ruleStats({ buckets, rows, previous, rules, previousRules }) {
   const decisions = [rows, previous].map((all) => Map.groupBy(all, fullName));
   const stats = [...new Map([...earlier, ...current])].map(([key, [row]]) => {
     const [policy, matches] = [fullName(row), current.get(key) ?? []];
-    const [now, before] = decisions.map((byPolicy) => sum(byPolicy.get(policy) ?? [], decided));
+    const [now, before] = decisions.map((byPolicy) => sum(byPolicy.get(policy) ?? [], evaluated));
     const baseline = before >= BASELINE_DECISIONS_MIN ? (sum(earlier.get(key) ?? []) * now) / before : null;
     const hits = sum(matches);
     const [rate, trend] = [share(hits, now), buckets.sums(matches)];

@@ -8,7 +8,7 @@ import { consoleUrl, decisionsUrl } from "../../lib/links.js";
 import { fullName } from "../../lib/policies.js";
 import { navigate } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
-import { MINUTE_MS, actionSeries, decided, declined, reviewed, share, sum } from "../../lib/totals.js";
+import { MINUTE_MS, actionSeries, declined, evaluated, reviewed, share, sum } from "../../lib/totals.js";
 import { h, html } from "../../vendor/preact.js";
 import { useShortList } from "./tables.js";
 
@@ -79,8 +79,8 @@ export function MissingFields({ data, filter }) {
     [...new Set(rows.flatMap((row) => Object.keys(row.missing ?? {})))].map((field) => {
       const missing = (row) => row.missing?.[field] ?? 0;
       const label = filter.policy ? field : `${rows[0].policy}.${field}`;
-      const [total, values] = [sum(rows, missing), data.buckets.rates(rows, missing)];
-      return { label, total, rate: total / sum(rows, decided), values, type: "line" };
+      const [total, values] = [sum(rows, missing), data.buckets.rates(rows, missing, evaluated)];
+      return { label, total, rate: total / sum(rows, evaluated), values, type: "line" };
     }),
   );
   // A field that is never sent is unused, which matters less than one that is sometimes lost.
@@ -103,7 +103,7 @@ export function MissingFields({ data, filter }) {
   ];
   const rate = share(
     sum(data.rows, (row) => row.missing_any ?? 0),
-    sum(data.rows, decided),
+    sum(data.rows, evaluated),
   );
   return html`<${Card} title="Missing fields" subtitle=${`${percent(rate)} of events lack at least one field`}
     footer=${more}>

@@ -3,14 +3,24 @@
 import { Async, Button, Card, Empty, Notice, RuleLink, Stat, Stats } from "../../components/index.js";
 import { isDecline } from "../../lib/actions.js";
 import { DECLINED } from "../../lib/decisions.js";
-import { count, day, minute, percent, plural } from "../../lib/format.js";
+import { count, date, day, minute, percent, plural } from "../../lib/format.js";
 import { useQuery } from "../../lib/hooks.js";
 import { get } from "../../lib/http.js";
 import { consoleUrl, decisionsUrl } from "../../lib/links.js";
 import { usePolicies } from "../../lib/policies.js";
-import { useParams } from "../../lib/router.js";
+import { urlWith, useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
-import { decided, declined, imported, isImported, reviewed, share, sum } from "../../lib/totals.js";
+import {
+  decided,
+  declined,
+  evaluated,
+  imported,
+  isImported,
+  readExtent,
+  reviewed,
+  share,
+  sum,
+} from "../../lib/totals.js";
 import { h, html, useMemo } from "../../vendor/preact.js";
 import { currenciesOf, findSpikes, ruleStats } from "./analysis.js";
 import { Amounts, MissingFields, Rates, Volume } from "./charts.js";
@@ -37,15 +47,7 @@ function Content({ data, filter, isLive }) {
   const [params, setParams] = useParams();
   const warnings = data.warnings.map((text) => html`<${Notice} tone="warning">${text}<//>`);
   if (data.rows.length === 0) {
-    const href = decisionsUrl({ policy: filter.policy, from: "all" });
-    return html`${warnings}
-      <${Card} title="Decisions">
-        <${Empty} title="No decisions in this period" actions=${h(Button, { href }, "Search all time")}>
-          Choose a longer period or another policy. Charts cover the last 400 days, but you can search
-          older events.
-        <//>
-      <//>
-      ${h(Policies, { data, filter })}`;
+    return html`${warnings}${h(NoDecisions, { policy: filter.policy })}${h(Policies, { data, filter })}`;
   }
   const [rules, currencies] = [ruleStats(data), currenciesOf(data.rows)];
   const currency = currencies.find(({ name }) => name === params.currency) ?? currencies[0];
@@ -60,8 +62,19 @@ function Content({ data, filter, isLive }) {
     <div class=${currency && hasDecisions ? "grid-2" : "stack"}>
       ${hasDecisions && h(Rates, props)}${currency && h(Amounts, props)}
     </div>
-    ${hasDecisions && html`<div class="grid-2">${h(TopRules, props)}${h(MissingFields, props)}</div>`}
+    ${sum(data.rows, evaluated) > 0 && html`<div class="grid-2">${h(TopRules, props)}${h(MissingFields, props)}</div>`}
     ${h(LatestDeclines, props)}${h(Policies, props)}`;
+}
+
+/** Leads to the period that has events, if there is one. */
+function NoDecisions({ policy }) {
+  const { data: extent } = useQuery(() => readExtent({ policy }), [policy]);
+  const action = extent && h(Button, { href: urlWith(extent), variant: "primary" }, "Show all events");
+  return html`<${Card} title="Decisions">
+    <${Empty} title="No decisions in this period" actions=${action}>
+      ${extent ? `There are events from ${date(extent.from)} to ${date(extent.to)}.` : "Choose another policy."}
+    <//>
+  <//>`;
 }
 
 function Spike({ spike, data: { buckets }, rules }) {

@@ -2,7 +2,17 @@
 
 import { apiPath, get, nullIfMissing } from "../../lib/http.js";
 import { fullName } from "../../lib/policies.js";
-import { Buckets, DAY_MS, RETENTION_MS, readSeries, readTotals, sum, warningsOf } from "../../lib/totals.js";
+import {
+  Buckets,
+  DAY_MS,
+  MINUTE_MS,
+  RETENTION_MS,
+  readExtent,
+  readSeries,
+  readTotals,
+  sum,
+  warningsOf,
+} from "../../lib/totals.js";
 
 /** The ranges that the page can open with, and their lengths. */
 const RANGES = [
@@ -15,6 +25,14 @@ const RANGES = [
 const WEEK = 2;
 
 const newest = async () => (await get("/api/v1/decisions", { limit: 1 })).decisions[0];
+
+/** Returns the period of each policy's events that precede all `RANGES`, if they are imported or its only ones. */
+async function readArchived(recent) {
+  const to = Math.ceil((Date.now() - RETENTION_MS) / DAY_MS) * DAY_MS;
+  const { rows } = await readTotals({ from: 0, to }, { group_by: "policy" });
+  const names = rows.filter((row) => row.imported || !recent.has(fullName(row))).map(fullName);
+  return new Map(await Promise.all(names.map(async (policy) => [policy, await readExtent({ policy }, to)])));
+}
 
 /**
  * Chooses the initial view. Volumes can differ by orders of magnitude, so it shows one policy: the one with
@@ -30,17 +48,20 @@ export async function readDefaults() {
   const latest = await newest();
   const periods = await Promise.all(RANGES.map(readPeriod));
   const byPolicy = Map.groupBy(periods.flat(), fullName);
+  const archived = await readArchived(byPolicy);
   const ranked = [...byPolicy].sort(([, a], [, b]) => b.length - a.length || sum(b) - sum(a));
   const rangeOf = (policy) => {
+    if (archived.has(policy) && !byPolicy.has(policy)) return archived.get(policy);
+
     const active = (byPolicy.get(policy) ?? periods.flat()).map((row) => row.period);
-    if (active.length === 0) return RANGES[WEEK + 1][0];
+    if (active.length === 0) return [...archived.values()][0] ?? { from: RANGES[WEEK + 1][0] };
 
     // An older history, such as an imported one, is shown in full.
     const oldest = Math.max(...active);
-    return RANGES[active.some((it) => it <= WEEK) ? Math.min(oldest, WEEK) : oldest][0];
+    return { from: RANGES[active.some((it) => it <= WEEK) ? Math.min(oldest, WEEK) : oldest][0] };
   };
-  const names = ranked.map(([name]) => name);
-  return { names, rangeOf, isEmpty: !latest && names.length === 0 };
+  const names = [...new Set([...ranked.map(([name]) => name), ...archived.keys()])];
+  return { names, rangeOf, archived, isEmpty: !latest && names.length === 0 };
 }
 
 /** Fetches the deployments and rollbacks of the policies' packs within a range, as chart markers. */
@@ -67,9 +88,11 @@ export async function readDeployments(policies, { from, to }) {
 export async function readOverview(range, policy, policies) {
   const buckets = new Buckets(range);
   const before = { from: 2 * buckets.from - buckets.to, to: buckets.from };
-  // A period whose totals have partly expired is not comparable.
+  // The totals of an old period exist only for whole hours.
   const readBefore = (params) =>
-    before.from < Date.now() - RETENTION_MS ? { rows: [] } : readTotals(before, params);
+    before.from < Date.now() - RETENTION_MS && (buckets.unit === MINUTE_MS || before.from < 0)
+      ? { rows: [] }
+      : readTotals(before, params);
   const isSelected = (item) => !policy || fullName(item) === policy;
   const [deployments, ...responses] = await Promise.all([
     readDeployments(

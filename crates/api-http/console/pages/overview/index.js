@@ -1,15 +1,25 @@
 // The Overview page: volume, rates, amounts and data quality over time.
 
-import { Async, Button, Card, DateRangePicker, Empty, PageHeader, Select } from "../../components/index.js";
-import { number } from "../../lib/format.js";
+import {
+  Async,
+  Button,
+  Card,
+  DateRangePicker,
+  Empty,
+  Notice,
+  PageHeader,
+  Select,
+} from "../../components/index.js";
+import { date, number } from "../../lib/format.js";
 import { useQuery } from "../../lib/hooks.js";
 import { get } from "../../lib/http.js";
 import { findPolicy, fullName, usePolicies } from "../../lib/policies.js";
-import { useParams } from "../../lib/router.js";
+import { urlWith, useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
 import { h, html, useRef, useState } from "../../vendor/preact.js";
 import { Dashboard } from "./dashboard.js";
 import { readDefaults } from "./data.js";
+import { DriftWarnings } from "./drift.js";
 
 const ALL = "all";
 const POLL_MS = 3000;
@@ -24,11 +34,15 @@ export default function Overview() {
     return html`<${PageHeader} title="Overview" />
       <${Async} query=${defaults}>${() => h(GetStarted, { policies: counters?.policies ?? [] })}<//>`;
   }
-  const { names, rangeOf } = defaults.data;
+  const { names, rangeOf, archived } = defaults.data;
   const requested = params.policy ?? names[0] ?? ALL;
   const policy = findPolicy(requested);
   const name = policy ? fullName(policy) : requested;
-  const range = { from: params.from ?? rangeOf(name), to: params.to };
+  const initial = rangeOf(name);
+  const range = {
+    from: params.from ?? initial.from,
+    to: params.to ?? (params.from ? undefined : initial.to),
+  };
   const filter = { ...range, policy: name === ALL ? null : name };
   const isLive = !isPaused && !range.to;
   const stored = policies.filter((item) => item.stores_decisions).map(fullName);
@@ -44,7 +58,14 @@ export default function Overview() {
       <${DateRangePicker} ...${range} onChange=${setParams} />
       ${!range.to && pause}
     <//>
+    <${DriftWarnings} isLive=${isLive} />
+    ${initial.to === undefined && !range.to && archived.has(name) && h(OlderEvents, archived.get(name))}
     ${content}`;
+}
+
+function OlderEvents({ from, to }) {
+  const show = html`<${Button} small href=${urlWith({ from, to })}>Show imported events<//>`;
+  return html`<${Notice} actions=${show}>This policy has imported events from ${date(from)} to ${date(to)}.<//>`;
 }
 
 /** Reads the initial view, and polls until the server has a decision. */

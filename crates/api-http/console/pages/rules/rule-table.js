@@ -17,7 +17,7 @@ import { decisionsUrl } from "../../lib/links.js";
 import { packPath } from "../../lib/packs.js";
 import { urlWith } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
-import { decided, sum } from "../../lib/totals.js";
+import { evaluated, sum } from "../../lib/totals.js";
 import { html, useState } from "../../vendor/preact.js";
 import { Reason } from "./reason.js";
 import { errorsOf, fileUrl } from "./validation.js";
@@ -59,7 +59,7 @@ async function readStats(policy, { hours, buckets }) {
   return {
     filter,
     of,
-    decisions: sum(all.rows, decided),
+    decisions: sum(all.rows, evaluated),
     warnings: byRule.complete ? null : (byRule.warnings ?? []),
   };
 }
