@@ -1,4 +1,4 @@
-//! Decision search, totals and CSV exports over HTTP.
+//! Decision search, totals, groups and CSV exports over HTTP.
 
 use crate::support::{
     Server, Settings,
@@ -93,6 +93,23 @@ fn totals(server: &Server, query: &str) -> Json {
     report["rows"].take()
 }
 
+/// Returns the last line of a response with groups.
+fn groups(server: &Server, name: &str, query: &str) -> Json {
+    let reply = server.request(&user(name), "GET", &format!("/api/v1/decisions/groups?{query}"), "").unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    serde_json::from_str(reply.body.lines().last().unwrap()).unwrap()
+}
+
+/// Returns the value and the number of decisions of each group.
+fn sizes(report: &Json) -> Json {
+    report["groups"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|group| json!([group["value"], group["decisions"]]))
+        .collect()
+}
+
 fn export(server: &Server, name: &str, query: &str) -> Vec<csv::StringRecord> {
     let reply = server.request(&user(name), "GET", &format!("/api/v1/decisions/export?{query}"), "").unwrap();
     assert_eq!(reply.status, 200, "{}", reply.body);
@@ -114,9 +131,16 @@ fn filters_apply_to_pages_totals_and_exports() {
         ("entity=s&entity_type=buyer", ""),
         ("about=a@secret.example", "a"),
         ("min_score=0", ""),
+        ("where=currency=EUR,amount%3E7.5", "d"),
+        ("where=shop!=s", "a"),
+        ("where=SHOP=null&label=:fraud", "b"),
+        ("where=shop=%22=1%2B1,%5C%22x%5C%22%22", "a"),
     ] {
         assert_eq!(search(&server, &format!("{query}&limit=1"), "event").concat(), expected, "{query}");
         assert_eq!(String::from_iter(export(&server, "admin", query).iter().map(|row| &row[1])), expected);
+        if query != "pack=other" {
+            assert_eq!(groups(&server, "admin", &format!("by=id&{query}"))["group_count"], expected.len());
+        }
 
         if !query.starts_with("from") {
             assert_eq!(
@@ -142,7 +166,7 @@ fn filters_apply_to_pages_totals_and_exports() {
         "amounts": [amount("EUR", 15.75, json!(7.5))],
     }]);
     assert_eq!(totals(&server, "group_by=rule,action"), expected);
-    assert_eq!(get(&server, "/totals?from=2001-01-01")["complete"], false);
+    assert_eq!(get(&server, "/totals?from=2001-01-01T00:01:00Z")["complete"], false);
 
     let rows = export(&server, "admin", "pack=shop");
     assert_eq!(
@@ -152,7 +176,8 @@ fn filters_apply_to_pages_totals_and_exports() {
 
     for query in
         "?cursor=1 ?from=x ?from=2031-01-01&to=2030-01-01 ?min_score=101 ?label=:x ?entity_type=buyer \
-        /totals?interval=90s /totals?interval=1m&from=2020-01-01 /totals?group_by=x /export?limit=1"
+        /totals?interval=90s /totals?interval=1m&from=2020-01-01 /totals?group_by=x /export?limit=1 \
+        ?where=shop ?where=shopp=1 ?where=amount=x ?where=shop%3Enull /groups?by=x /groups?limit=0&by=id"
             .split(' ')
     {
         let reply = server.request(&user("admin"), "GET", &format!("/api/v1/decisions{query}"), "").unwrap();
@@ -162,6 +187,81 @@ fn filters_apply_to_pages_totals_and_exports() {
             reply.body
         );
     }
+}
+
+#[test]
+fn groups_are_exact_and_a_partial_result_can_be_continued() {
+    let server = Server::with(&secured());
+    fill(&server);
+
+    let mut report = groups(&server, "admin", "by=currency&sort=frauds&limit=1");
+    assert_eq!(
+        json!([report["status"], report["group_count"], report["total"]["decisions"]]),
+        json!(["complete", 2, 4])
+    );
+    let expected = json!([{
+        "value": "EUR", "decisions": 2, "declined": 2, "reviewed": 0, "undecided": 0,
+        "amounts": [{ "policy": "shop.orders", "currency": "EUR", "amount": 15.75 }],
+        "accuracy": {
+            "frauds": 1, "genuine": 0, "unknown": 1, "precision": 1.0, "precision_interval": [0.2065, 1.0],
+            "recall": 1.0, "recall_interval": [0.2065, 1.0],
+        },
+    }]);
+    assert_eq!(report["groups"].take(), expected);
+
+    let newer = groups(&server, "admin", "by=shop&max_decisions=3");
+    assert_eq!(json!([newer["status"], sizes(&newer)]), json!(["work_limit", [["s", 2], [null, 1]]]));
+    assert_eq!(newer["searched_to"], search(&server, "where=id=b", "at")[0]);
+    let older =
+        groups(&server, "admin", &format!("by=shop&cursor={}", newer["next_cursor"].as_str().unwrap()));
+    assert_eq!(json!([older["status"], sizes(&older)]), json!(["complete", [["=1+1,\"x\"", 1]]]));
+
+    // Each value selects its own group.
+    for field in ["at", "amount", "email"] {
+        for group in groups(&server, "admin", &format!("by={field}"))["groups"].as_array().unwrap() {
+            let query = format!("where={field}={}", group["value"].as_str().unwrap());
+            assert_eq!(search(&server, &query, "id").len(), group["decisions"], "{query}");
+        }
+    }
+
+    let erasure = json!({ "entity": "buyer", "key": "c@secret.example" }).to_string();
+    server.request(&user("admin"), "POST", "/api/v1/packs/shop/erase", &erasure).unwrap();
+    assert_eq!(sizes(&groups(&server, "admin", "by=email&where=shop=s")), json!([["d@secret.example", 1]]));
+}
+
+#[test]
+fn fields_follow_the_versions_of_a_policy() {
+    let shell = "echo a-key-that-is-long-enough-for-tokens >key";
+    let server = Server::with(&Settings { keys: "token_key_file = 'key'", shell, ..secured() });
+    fill(&server);
+    add_user_with(&server, "clerk", &["DECISIONS"]);
+
+    let added = "label VARCHAR(16) PERSONAL, channel VARCHAR(8) DEFAULT 'web', pan TOKEN)";
+    let schema = SCHEMA.replace("label VARCHAR(16) PERSONAL)", added).replace("DECIMAL PERSONAL", "DECIMAL");
+    let schema = schema.replace("NOT NULL PERSONAL", "NOT NULL");
+    post_as_admin(&server, "packs/shop", json!({ "files": { "schema.sql": schema, "orders.toml": POLICY } }));
+
+    let number = "4111111111111111";
+    let event = json!({ "id": "e", "email": "e", "amount": 7.5, "channel": "app", "pan": number });
+    post_as_admin(&server, "orders", event);
+    assert_eq!(sizes(&groups(&server, "clerk", "by=channel")), json!([["web", 4], ["app", 1]]));
+    assert_eq!(search(&server, "where=pan=null", "event").concat(), "dcba");
+
+    let tokens = post_as_admin(&server, "tokens", json!({ "numbers": [number] }));
+    assert_eq!(
+        search(&server, &format!("where=pan={}", tokens["tokens"][0].as_str().unwrap()), "event"),
+        ["e"]
+    );
+    let reply = server.request(&user("admin"), "GET", &format!("/api/v1/decisions?where=pan={number}"), "");
+    let reply = reply.unwrap();
+    assert!(reply.status == 400 && reply.body.contains("tokenized") && !reply.body.contains("1111"));
+
+    // The amounts and keys of the first version remain masked.
+    assert_eq!(search(&server, "where=amount=7.5", "event").concat(), "eb");
+    let report = groups(&server, "clerk", "by=amount");
+    assert_eq!(json!([sizes(&report), report["total"]["amounts"]]), json!([[["7.5", 1]], []]));
+    assert!(report["warnings"].to_string().contains("earlier versions"), "{report}");
+    assert_eq!(groups(&server, "clerk", "by=id&entity=a@secret.example")["group_count"], 0);
 }
 
 #[test]
@@ -195,6 +295,23 @@ fn personal_values_cannot_be_read_searched_or_summed() {
         assert!(reply[rows] == json!([]) && reply["warnings"].to_string().contains("PERSONAL"), "{reply}");
     }
 
+    for path in [
+        "?where=amount%3E1",
+        "/totals?where=email=null",
+        "/export?where=shop=s,EMAIL=a",
+        "/groups?by=email",
+        "/groups?by=shop&sort=frauds",
+    ] {
+        assert_eq!(send("clerk", path).status, 403, "{path}");
+    }
+
+    let group = groups(&server, "clerk", "by=shop")["groups"][0].take();
+    assert_eq!(json!([group["decisions"], group["amounts"], group["accuracy"]]), json!([2, [], null]));
+
+    groups(&server, "admin", "by=email");
+    wait::until_true(|| format!("{:?}", audit_log(&server)).contains("decisions of shop.orders by email"))
+        .expect("the audit record");
+
     assert_eq!(export(&server, "clerk", "entity=s&entity_type=seller").len(), 2);
     wait::until_true(|| format!("{:?}", audit_log(&server)).contains("an export of decisions"))
         .expect("the audit record");
@@ -216,6 +333,12 @@ fn taps_with_equal_times_are_paged_and_exported() {
     assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);
     assert_eq!(Vec::from_iter(export(&server, "admin", &range).iter().map(|row| &row[0])), ids);
     assert_eq!(search(&server, &format!("{range}&entity=7&limit=2"), "id").len(), 15);
+
+    let report = groups(&server, "admin", &format!("{range}&by=station_id&where=card_id%3C20"));
+    let count = |station| (100..700).filter(|tap| tap % 40 < 20 && 1 + tap % 3 == station).count();
+    let mut expected = [1, 2, 3].map(|station| (station.to_string(), count(station)));
+    expected.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    assert_eq!(sizes(&report), json!(expected));
 
     // Totals go by the time of the decision.
     let rows = totals(&server, "policy=entry_fraud");

@@ -2,9 +2,11 @@
 //!
 //! - [`backtest`] replays past events with different rules, and [`changes`] lists the decisions that differ.
 //! - [`report`] measures the fraud that the rules caught and missed.
+//! - [`groups`] sums the matches of a decision search by a field.
 //! - [`import`] stores historical events for backtests.
 //! - [`training`] exports features and labels, and [`examples`] samples them for learning rules.
 //! - [`offline`] runs backtests and exports on files, whose columns [`mapping`] converts to events.
+//! - [`drift`] compares samples of the decisions of two periods.
 //! - [`erasure`] finds and deletes the data about one entity.
 //!
 //! Analyses stream their input and sort it in [`Scratch`] storage, so the history may exceed the memory. Run
@@ -13,10 +15,12 @@
 pub mod backtest;
 pub mod changes;
 mod chronology;
+pub mod drift;
 pub mod erasure;
 mod evidence;
 pub mod examples;
 mod gaps;
+pub mod groups;
 pub mod import;
 mod label_replay;
 pub mod mapping;

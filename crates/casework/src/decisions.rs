@@ -41,6 +41,13 @@ system_call! {
     }
 }
 
+system_call! {
+    /// Returns the stored rulesets of a pack. Must run in partition 0.
+    RulesetsList("@Rulesets") -> Vec<i64> {
+        pack: String,
+    }
+}
+
 message! {
     /// A row in storage format.
     struct EncodedRow {
@@ -66,7 +73,11 @@ pub const DECISIONS_MAX: usize = 1000;
 
 /// Returns the system procedures that read decisions.
 pub(crate) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::system(find).read_only(), Procedure::system(ruleset).read_only()]
+    vec![
+        Procedure::system(find).read_only(),
+        Procedure::system(ruleset).read_only(),
+        Procedure::system(rulesets).read_only(),
+    ]
 }
 
 fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<EncodedDecision>, Abort> {
@@ -122,6 +133,12 @@ fn ruleset(
     let read = tx.read();
     let found = read.tollgate_rulesets().get(&pack, ruleset);
     Ok(found.map(|row| StoredRuleset { at_us: row.at(), ddl: row.ddl().to_string() }))
+}
+
+fn rulesets(tx: &mut Tx<'_>, RulesetsList { pack }: RulesetsList) -> Result<Vec<i64>, Abort> {
+    let read = tx.read();
+    let stored = read.tollgate_rulesets().scan().filter(|row| row.pack() == pack);
+    Ok(stored.map(|row| row.ruleset()).collect())
 }
 
 impl From<RowRef<'_>> for EncodedRow {

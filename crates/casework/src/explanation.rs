@@ -696,7 +696,7 @@ pub fn numeric(value: &Value) -> Option<Numeric> {
     }
 }
 
-fn text_of(value: &Value) -> Option<String> {
+pub(crate) fn text_of(value: &Value) -> Option<String> {
     match json_of(value) {
         Json::Null => None,
         Json::String(text) => Some(text),

@@ -1,9 +1,10 @@
 //! The names and units that a client needs to filter and display a policy's decisions.
 
+use crate::search::fields::Field;
 use serde::Serialize;
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
-    masking::MaskContext,
+    masking::{self, MaskContext},
     model::{Currency, Policy, outcome_name},
     runtime::evaluation::REFUSE,
 };
@@ -25,8 +26,8 @@ pub struct PolicyMetadata {
     /// The names of the rules.
     rules: Vec<String>,
     entities: Vec<EntityMetadata>,
-    /// The names of the event's fields.
-    fields: Vec<String>,
+    /// The fields by which decisions can be filtered and grouped.
+    fields: Vec<FieldMetadata>,
     /// The field that holds the event ID.
     id_field: Option<String>,
     /// The procedure that evaluates an event.
@@ -42,6 +43,19 @@ struct ActionMetadata {
     action: String,
     /// `accept`, `review`, `reject` or `block`.
     outcome: String,
+}
+
+/// A field of the event, or a column that stores a computed output.
+#[derive(Debug, Serialize, ToSchema)]
+struct FieldMetadata {
+    name: String,
+    /// The SQL type, such as `VARCHAR(20)`.
+    #[serde(rename = "type")]
+    column_type: String,
+    /// Whether the field holds tokens.
+    token: bool,
+    /// Whether searching by the field requires the PERSONAL permission.
+    personal: bool,
 }
 
 /// An entity and the event column that holds its key.
@@ -95,6 +109,13 @@ impl PolicyMetadata {
             column: event.names[entity.value].clone(),
         });
 
+        let fields = Field::all(policy, context.catalog).into_iter().map(|field| FieldMetadata {
+            name: field.name.to_string(),
+            column_type: field.column_type.to_string(),
+            token: field.is_token,
+            personal: masking::is_personal_field(context, policy, field.name),
+        });
+
         PolicyMetadata {
             policy: policy.id.name.clone(),
             pack: policy.id.pack.clone(),
@@ -106,7 +127,7 @@ impl PolicyMetadata {
             actions,
             rules: policy.logic.rules.iter().map(|rule| rule.name.clone()).collect(),
             entities: entities.collect(),
-            fields: event.names.clone(),
+            fields: fields.collect(),
             id_field: event.id.map(|id| event.names[id].clone()),
             procedure: policy.trigger.procedure.clone(),
             fraud_labels: event.fraud.clone(),

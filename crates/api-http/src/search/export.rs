@@ -3,29 +3,19 @@
 use super::{
     pages::Search,
     parameters::{FilterParams, invalid, selected},
+    stream::{self, Chunk, Producer},
 };
 use crate::{AppState, arguments::QueryParams, budget, error::Result, route, routing::Routes};
 use axum::{
-    body::{Body, HttpBody},
     extract::{Extension, State},
     http::header,
     response::{IntoResponse, Response},
 };
-use bytes::Bytes;
-use hyper::body::Frame;
 use serde_json::{Value, json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    pin::Pin,
-    task::{Context, Poll, ready},
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_casework::responses::DecisionSummary;
 use tollgate_formats::result_text::spreadsheet_field;
-use tollgate_node::{
-    calls::request::{self, RequestContext},
-    security::Caller,
-};
-use tollgate_sys::offload;
+use tollgate_node::security::Caller;
 
 const PAGE_ROWS: usize = 500;
 const AUDIT_SOURCE: &str = "an export of decisions";
@@ -54,15 +44,17 @@ async fn export_decisions(
     QueryParams(filter): QueryParams<FilterParams>,
 ) -> Result<Response> {
     budget::offload_handler().await;
-    let (filter, warnings) = filter.resolve(&context, &caller)?;
+    let (filter, warnings) = filter.resolve(&context, &caller, None).await?;
     let registry = context.router.registry();
 
     // A file has no place for warnings.
     if let Some(warning) = warnings.first() {
-        return Err(invalid(
-            "entity",
-            format!("{warning}; narrow the export with 'entity_type' or 'policy'"),
-        ));
+        return Err(match filter.entity {
+            Some(_) => {
+                invalid("entity", format!("{warning}; narrow the export with 'entity_type' or 'policy'"))
+            }
+            None => invalid("where", warning),
+        });
     }
 
     let search = Search::new(context, filter.clone(), None);
@@ -80,41 +72,38 @@ async fn export_decisions(
         .map(|policy| ((policy.id.pack.clone(), policy.id.name.clone()), policy.event.has_minor_units))
         .collect();
 
-    // An error in the first page can still determine the status.
-    let first =
-        Export { search, caller, request: request::current(), entities, minor_units }.next(head).await?;
+    let body = stream::body(Export { search, caller, head, entities, minor_units }).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"decisions.csv\""),
     ];
 
-    Ok((headers, Body::new(Download(Some(Box::pin(async { Ok(first) }))))).into_response())
+    Ok((headers, body).into_response())
 }
 
 struct Export {
     search: Search,
     caller: Caller,
-    /// The context for later pages, which are read after the handler has returned.
-    request: Option<RequestContext>,
+    /// The header row, until it is sent.
+    head: String,
     /// The entities that have a column.
     entities: BTreeSet<String>,
     /// Whether amounts are in minor units, by pack and policy.
     minor_units: BTreeMap<(String, String), bool>,
 }
 
-/// A part of the file, and the export if it continues.
-type Chunk = Result<(String, Option<Export>)>;
-
-impl Export {
-    /// Appends the next page to `out`.
-    async fn next(mut self, mut out: String) -> Chunk {
+impl Producer for Export {
+    async fn next(mut self) -> Chunk<Export> {
+        let mut out = std::mem::take(&mut self.head);
         let hits = self.search.next_page(PAGE_ROWS).await?;
         for summary in self.search.summaries(&self.caller, hits, AUDIT_SOURCE).await? {
             self.write_row(&summary, &mut out);
         }
         Ok((out, self.search.cursor().map(|_| self)))
     }
+}
 
+impl Export {
     fn write_row(&self, summary: &DecisionSummary, out: &mut String) {
         let decision = &summary.decision;
         let fields = json!([
@@ -149,33 +138,5 @@ fn field(value: &Value) -> String {
         Value::Null => String::new(),
         Value::String(text) => spreadsheet_field(text).into_owned(),
         other => other.to_string(),
-    }
-}
-
-/// A response body that ends normally only if the search completes.
-struct Download(Option<Pin<Box<dyn Future<Output = Chunk> + Send>>>);
-
-impl HttpBody for Download {
-    type Data = Bytes;
-    type Error = String;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, String>>> {
-        let Some(next) = &mut self.0 else { return Poll::Ready(None) };
-        let chunk = ready!(next.as_mut().poll(cx));
-        self.0 = None;
-
-        let (text, rest) = chunk.map_err(|error| {
-            tracing::warn!(error = error.message, "decision export failed");
-            error.message
-        })?;
-        if let Some(rest) = rest {
-            let page = request::scope(rest.request.clone(), rest.next(String::new()));
-            self.0 = Some(Box::pin(offload::task(offload::run(page))));
-        }
-
-        Poll::Ready(Some(Ok(Frame::data(text.into()))))
     }
 }

@@ -1,8 +1,11 @@
-//! Decision search: `/api/v1/decisions`, its CSV export and its totals (docs/guides/searching.md).
+//! Decision search: `/api/v1/decisions`, its CSV export, totals and groups (docs/guides/searching.md).
 
 pub mod export;
+mod fields;
+mod groups;
 mod pages;
 mod parameters;
+mod stream;
 mod totals;
 
 use crate::{
@@ -15,9 +18,9 @@ use crate::{
 };
 use axum::extract::{Extension, State};
 use pages::Search;
-use parameters::{FilterParams, invalid};
+use parameters::{FilterParams, parse_cursor};
 use serde::{Deserialize, Serialize};
-use tollgate_casework::{decisions::DECISIONS_MAX, responses::DecisionSummary, search::merge::Position};
+use tollgate_casework::{decisions::DECISIONS_MAX, responses::DecisionSummary};
 use tollgate_node::security::Caller;
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
@@ -27,6 +30,7 @@ pub(crate) fn routes() -> Routes {
     let mut routes = vec![route!(list_decisions, Read(Decisions), Leader, Retry)];
     routes.extend(export::routes());
     routes.extend(totals::routes());
+    routes.extend(groups::routes());
     routes
 }
 
@@ -81,11 +85,9 @@ async fn list_decisions(
 ) -> Result<Json<DecisionPage>> {
     budget::offload_handler().await;
     let as_of = iso(clock::wall_us());
-    let (mut filter, mut warnings) = filter.resolve(&context, &caller)?;
+    let (mut filter, mut warnings) = filter.resolve(&context, &caller, None).await?;
 
-    let parse =
-        |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
-    let cursor = page.cursor.as_deref().map(parse).transpose()?;
+    let cursor = parse_cursor(page.cursor.as_deref())?;
     filter.from_us = filter.from_us.max(page.after.map_or(i64::MIN, |after_us| after_us.saturating_add(1)));
     let mut search = Search::new(context, filter, cursor);
     warnings.extend(search.warnings());

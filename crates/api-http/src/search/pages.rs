@@ -36,6 +36,8 @@ pub(super) struct Search {
     merge: Merge,
     /// The earliest time at which a partition was read.
     pub(super) read_us: i64,
+    /// The work of all pages so far.
+    pub(super) work: u64,
 }
 
 impl Search {
@@ -46,7 +48,8 @@ impl Search {
         let kinds = unflagged.map(|policy| Some(PolicyName::from(&**policy))).chain([None]);
         let sources: Vec<_> =
             kinds.flat_map(|kind| (0..partitions).map(move |id| (id, kind.clone()))).collect();
-        Search { context, filter, merge: Merge::new(sources.len(), cursor), sources, read_us: i64::MAX }
+        let merge = Merge::new(sources.len(), cursor);
+        Search { context, filter, sources, merge, read_us: i64::MAX, work: 0 }
     }
 
     /// Returns a warning for each policy whose unflagged decisions the search cannot find.
@@ -115,6 +118,7 @@ impl Search {
             self.merge.supply(source, matches);
         }
 
+        self.work += u64::from(work);
         Ok(work)
     }
 

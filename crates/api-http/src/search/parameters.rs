@@ -1,5 +1,6 @@
 //! Validates and authorizes the filter parameters that the search endpoints share.
 
+use super::fields;
 use crate::{
     HttpContext,
     arguments::{TimestampArg, parse_outcomes},
@@ -9,7 +10,10 @@ use serde::Deserialize;
 use std::{collections::BTreeSet, fmt::Display, sync::Arc};
 use tollgate_casework::{
     histories::outcome_bits,
-    search::filter::{EARLIEST_US, EntityFilter, Filter, LABEL_CLASSES, LATEST_US},
+    search::{
+        filter::{EARLIEST_US, EntityFilter, Filter, LABEL_CLASSES, LATEST_US},
+        merge::Position,
+    },
 };
 use tollgate_node::security::Caller;
 use tollgate_registry::{Registry, privileges::Permission};
@@ -48,6 +52,9 @@ pub(super) struct FilterParams {
     max_score: Option<u16>,
     /// The current label, or one of `:fraud`, `:genuine`, `:any` and `:none`.
     label: Option<String>,
+    /// Comma-separated conditions on the event's fields, such as `country=DE,amount>=100,device=null`.
+    #[serde(rename = "where")]
+    conditions: Option<String>,
 }
 
 pub(super) fn invalid(parameter: &str, remedy: impl Display) -> ApiError {
@@ -57,6 +64,12 @@ pub(super) fn invalid(parameter: &str, remedy: impl Display) -> ApiError {
 
 pub(super) fn require(is_valid: bool, parameter: &str, remedy: impl Display) -> Result<()> {
     if is_valid { Ok(()) } else { Err(invalid(parameter, remedy)) }
+}
+
+pub(super) fn parse_cursor(cursor: Option<&str>) -> Result<Option<Position>> {
+    let parse =
+        |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
+    cursor.map(parse).transpose()
 }
 
 /// Returns the active policies whose decisions can match.
@@ -74,8 +87,25 @@ pub(super) fn is_personal(registry: &Registry, policy: &Policy, column: Option<u
 }
 
 impl FilterParams {
-    /// Returns the filter, and warnings about the data that it cannot search.
-    pub(super) fn resolve(self, context: &HttpContext, caller: &Caller) -> Result<(Filter, Vec<String>)> {
+    /// Returns the filter, and warnings about the data that it cannot search. `group_by` names a field whose
+    /// value each match is to report.
+    pub(super) async fn resolve(
+        self,
+        context: &HttpContext,
+        caller: &Caller,
+        group_by: Option<&str>,
+    ) -> Result<(Filter, Vec<String>)> {
+        let (mut filter, mut warnings) = self.validate(context, caller, group_by)?;
+        fields::exclude_masked_versions(context, caller, &mut filter, &mut warnings).await?;
+        Ok((filter, warnings))
+    }
+
+    fn validate(
+        self,
+        context: &HttpContext,
+        caller: &Caller,
+        group_by: Option<&str>,
+    ) -> Result<(Filter, Vec<String>)> {
         let registry = context.router.registry();
         let mut warnings = BTreeSet::new();
 
@@ -100,12 +130,17 @@ impl FilterParams {
             min_score: self.min_score,
             max_score: self.max_score,
             label: self.label,
+            fields: None,
         };
 
         require(filter.from_us <= filter.to_us, "from", "it must not be later than 'to'")?;
         let highest = filter.max_score.unwrap_or(100);
         require(highest <= 100, "max_score", "expected 0 to 100")?;
         require(filter.min_score <= Some(highest), "min_score", format_args!("expected 0 to {highest}"))?;
+
+        // This narrows the selected policies to those with the fields, so it precedes the checks below.
+        let conditions = self.conditions.as_deref();
+        filter.fields = fields::resolve(context, caller, &filter, conditions, group_by)?;
 
         if let Some(label) = &filter.label {
             let classes = LABEL_CLASSES.map(|(name, _)| name).join(", ");

@@ -2,9 +2,11 @@
 //! time.
 
 use super::{
+    fields::{Candidate, FieldPlan},
     filter::{EARLIEST_US, Filter, LATEST_US},
     merge::{Hit, Matches, Position, Probe},
     partition::LOOKUP_WORK,
+    scan::BYTES_PER_WORK,
 };
 use crate::histories::{Events, outcome_bits};
 use std::{collections::BinaryHeap, ops::Bound};
@@ -73,7 +75,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
     let policy = events.policy;
     let times = probe.times(if probe.filter.includes_future() { LATEST_US } else { now_us });
     let mut found = Matches { read_us: now_us, ..Matches::default() };
-    let Some(search) = Search::new(events, probe) else { return Ok(found) };
+    let Some(search) = Search::new(events, probe)? else { return Ok(found) };
     let by_entity =
         search.keys.as_ref().and_then(|keys| entity_timelines(policy, events.store.catalog(), keys));
     let is_by_entity = by_entity.is_some();
@@ -130,17 +132,22 @@ struct Search<'a> {
     probe: &'a Probe,
     /// The entities and keys of the entity filter.
     keys: Option<Vec<(usize, Value)>>,
+    fields: Option<FieldPlan<'a>>,
 }
 
 impl<'a> Search<'a> {
     /// Returns `None` if no event can match.
-    fn new(events: &'a Events<'a>, probe: &'a Probe) -> Option<Search<'a>> {
+    fn new(events: &'a Events<'a>, probe: &'a Probe) -> Result<Option<Search<'a>>, Abort> {
         let keys = probe.filter.entity.as_ref().map(|entity| entity.keys(events.policy));
+        let plan = |fields| FieldPlan::new(fields, events.policy, events.store.catalog());
+        let fields = probe.filter.fields.as_ref().map(plan).transpose()?.flatten();
+
         let can_match = probe.filter.includes_unflagged(events.policy)
             && events.store.may_have_rows(events.policy.event.table)
             && keys.as_ref().is_none_or(|keys| !keys.is_empty());
 
-        can_match.then_some(Search { events, rows: events.rows.as_ref()?, probe, keys })
+        let rows = events.rows.as_ref().filter(|_| can_match);
+        Ok(rows.map(|rows| Search { events, rows, probe, keys, fields }))
     }
 
     /// Returns timelines that contain all events.
@@ -185,18 +192,28 @@ impl<'a> Search<'a> {
 
         let mut bytes = Vec::new();
         decision.write(&mut bytes);
-        if self.probe.filter.allows_outline(&DecisionOutline::new(&DecisionHeader::read(&bytes)?)?) {
-            let description = reader.map(|reader| reader.record(store, row).summary);
-            found.work += LOOKUP_WORK;
-            found.hits.push(Hit {
-                position,
-                decision: bytes.into(),
-                label: None,
-                is_fraud: None,
-                description,
-            });
-        }
+        found.work += (bytes.len() / BYTES_PER_WORK) as u32;
 
+        let filter = &self.probe.filter;
+        let group = {
+            let header = DecisionHeader::read(&bytes)?;
+            let outline = DecisionOutline::new(&header)?;
+            let candidate = Candidate { header: &header, outline: &outline, row: Some(row) };
+
+            match &self.fields {
+                _ if !filter.allows_outline(&outline) => return Ok(()),
+                Some(plan) if !plan.allows(&candidate)? => return Ok(()),
+                Some(plan) => plan.group(&candidate)?,
+                None => None,
+            }
+        };
+
+        let reader = reader.filter(|_| !filter.is_grouped());
+        let description = reader.map(|reader| reader.record(store, row).summary);
+        let decision = bytes.into();
+
+        found.work += LOOKUP_WORK;
+        found.hits.push(Hit { position, decision, label: None, is_fraud: None, description, group });
         Ok(())
     }
 }

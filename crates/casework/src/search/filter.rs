@@ -1,6 +1,6 @@
 //! The conditions of a search.
 
-use super::partition::Entry;
+use super::{fields::FieldFilter, partition::Entry};
 use crate::histories::outcome_bits;
 use std::ops::RangeInclusive;
 use tollgate_procedures::{system_call::message, transaction::Outcome};
@@ -40,6 +40,7 @@ message! {
         max_score: Option<u16>,
         /// A label, or one of the [`LABEL_CLASSES`].
         label: Option<String>,
+        fields: Option<FieldFilter>,
     }
 }
 
@@ -66,6 +67,7 @@ impl Default for Filter {
             min_score: None,
             max_score: None,
             label: None,
+            fields: None,
         }
     }
 }
@@ -76,7 +78,14 @@ fn allows(wanted: &Option<String>, name: &str) -> bool {
 
 impl Filter {
     pub fn allows_policy(&self, pack: &str, policy: &str) -> bool {
-        allows(&self.pack, pack) && allows(&self.policy, policy)
+        allows(&self.pack, pack)
+            && allows(&self.policy, policy)
+            && self.fields.as_ref().is_none_or(|fields| fields.scope(pack, policy).is_some())
+    }
+
+    /// Returns whether the matches are summed by a field instead of being listed.
+    pub(super) fn is_grouped(&self) -> bool {
+        self.fields.as_ref().is_some_and(|fields| fields.group_by.is_some())
     }
 
     pub(super) fn allows_action(&self, action: &str, outcome: Outcome) -> bool {
@@ -96,10 +105,13 @@ impl Filter {
 
     /// Returns whether the stored totals have all dimensions that the filter uses.
     pub fn has_totals(&self) -> bool {
-        self.entity.is_none() && self.scores().is_none() && self.label_states().is_some()
+        self.entity.is_none()
+            && self.fields.is_none()
+            && self.scores().is_none()
+            && self.label_states().is_some()
     }
 
-    /// Checks all conditions except the time, entity and label.
+    /// Checks all conditions except the time, entity, label and fields.
     pub(super) fn allows_outline(&self, outline: &DecisionOutline<'_>) -> bool {
         self.allows_policy(&outline.pack, &outline.policy)
             && self.allows_action(outline.action, outline.outcome)

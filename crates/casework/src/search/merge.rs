@@ -48,6 +48,8 @@ message! {
         is_fraud: Option<bool>,
         /// The description of the event, if its table has a reader.
         description: Option<String>,
+        /// The value of the field to group by, unless it is missing.
+        group: Option<String>,
     }
 }
 

@@ -8,11 +8,13 @@ mod blocks;
 pub mod cells;
 mod entity_plan;
 pub(crate) mod events;
+pub mod fields;
 pub mod filter;
 pub mod indexer;
 pub mod keys;
 pub mod merge;
 mod partition;
+pub mod sample;
 pub mod scan;
 mod terms;
 pub mod totals;
@@ -28,13 +30,14 @@ use tollgate_rules::{
 };
 use tollgate_storage::{Store, typed::Access};
 
-/// Returns the system procedures that index, search and count stored decisions.
-pub(crate) fn procedures(policies: &Policies, readers: &EventReaders) -> [Procedure; 4] {
+/// Returns the system procedures that index, search, count and sample stored decisions.
+pub(crate) fn procedures(policies: &Policies, readers: &EventReaders) -> [Procedure; 6] {
     let searched = policies.clone();
     let readers = readers.clone();
-    let search = move |tx: &mut Tx<'_>, call| {
+    let search = move |tx: &mut Tx<'_>, call: scan::DecisionSearch| {
+        let is_grouped = call.probe.filter.is_grouped();
         let mut matches = scan::search(&searched, tx, call)?;
-        for hit in &mut matches.hits {
+        for hit in matches.hits.iter_mut().filter(|_| !is_grouped) {
             hit.description = describe(&searched, &readers, tx.store(), &hit.decision)?;
         }
         Ok(matches)
@@ -45,6 +48,8 @@ pub(crate) fn procedures(policies: &Policies, readers: &EventReaders) -> [Proced
         procedure(policies, indexer::count).freeing_space(),
         Procedure::system(search).read_only(),
         procedure(policies, totals::read).read_only(),
+        procedure(policies, sample::count_hours).read_only(),
+        procedure(policies, sample::draw).read_only(),
     ]
 }
 

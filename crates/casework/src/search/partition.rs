@@ -21,6 +21,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::TableId,
     decision_tables::{DecisionRow, DecisionTable},
+    row::RowBuf,
     types::Type,
 };
 use tollgate_storage::{
@@ -101,7 +102,7 @@ impl<'a> Partition<'a> {
         merge_by_time(tables.map(|table| self.range(table, None, times.clone(), direction)), direction)
     }
 
-    fn range(
+    pub(super) fn range(
         self,
         table: TableId,
         prefix: Option<i64>,
@@ -167,6 +168,16 @@ impl<'a> Entry<'a> {
         Ok(Entry { outline, policy, label: None, header })
     }
 
+    /// Returns the current row of the decision's event.
+    pub(super) fn event_row(&self, store: &Store) -> Result<Option<RowBuf>, Abort> {
+        let Some(Policy { event, .. }) = self.policy else { return Ok(None) };
+        let mut decision = self.header.decode()?;
+        decision.adapt_to(event);
+
+        // A key that no longer fits its column has no row, and must not stall the indexer.
+        Ok(labels::event_row(event, store, &decision).ok().flatten())
+    }
+
     /// Reads the current label from the event's row, and returns the work that this took.
     pub(super) fn load_label(&mut self, store: &Store) -> Result<u32, Abort> {
         let Some((event, column)) = self.policy.and_then(|policy| Some((&policy.event, policy.event.label?)))
@@ -174,11 +185,7 @@ impl<'a> Entry<'a> {
             return Ok(0);
         };
 
-        let mut decision = self.header.decode()?;
-        decision.adapt_to(event);
-
-        // A key that no longer fits its column has no row, and must not stall the indexer.
-        let row = labels::event_row(event, store, &decision).ok().flatten();
+        let row = self.event_row(store)?;
         let table = store.catalog().table(event.table);
         self.label = row.and_then(|row| labels::label_in_row(table, row.as_ref(), column));
         Ok(LOOKUP_WORK)

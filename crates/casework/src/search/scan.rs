@@ -3,8 +3,9 @@
 use super::{
     blocks::{self, HEIGHTS},
     entity_plan::{Candidates, EntityPlan},
+    fields::{Candidate, FieldPlan},
     merge::{Hit, Matches, Position, Probe},
-    partition::{LOOKUP_WORK, Partition},
+    partition::{Entry, LOOKUP_WORK, Partition},
     terms::TermFilter,
 };
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{RowCow, tier::Direction};
 
 /// The number of bytes whose processing counts as one unit of work. This also bounds the size of a response.
-const BYTES_PER_WORK: usize = 256;
+pub(super) const BYTES_PER_WORK: usize = 256;
 
 system_call! {
     /// Returns the next matches among a partition's stored decisions.
@@ -58,10 +59,25 @@ pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch)
         candidates.add(&Vec::from_iter(times), limit);
     }
 
+    let mut fields = Vec::new();
+    if let Some(wanted) = &filter.fields {
+        for policy in policies.iter() {
+            fields.extend(FieldPlan::new(wanted, policy, partition.store.catalog())?);
+        }
+    }
+
     let entity = entity.as_ref();
     let range = candidates.range.clone();
-    let mut scan =
-        Scan { partition, policies, probe, entity, candidates: &candidates.times, hits: vec![], work: 0 };
+    let mut scan = Scan {
+        partition,
+        policies,
+        probe,
+        entity,
+        fields: &fields,
+        candidates: &candidates.times,
+        hits: vec![],
+        work: 0,
+    };
     let frontier = match scan.run(range.clone()) {
         Ok(()) => Position::start_of(range.start),
         Err(Stop::At(position)) => position,
@@ -77,6 +93,8 @@ struct Scan<'a> {
     policies: &'a Policies,
     probe: &'a Probe,
     entity: Option<&'a EntityPlan<'a>>,
+    /// The field filter of each policy that can match, if the search has one.
+    fields: &'a [FieldPlan<'a>],
     /// The times to read regardless of the blocks.
     candidates: &'a BTreeSet<i64>,
     hits: Vec<Hit>,
@@ -89,7 +107,9 @@ impl Scan<'_> {
             return Ok(());
         }
 
-        let scanned = self.entity.map(|plan| &plan.scanned[..]);
+        let with_fields = Vec::from_iter(self.fields.iter().map(|plan| plan.policy));
+        let with_fields = self.probe.filter.fields.is_some().then_some(&with_fields[..]);
+        let scanned = self.entity.map(|plan| &plan.scanned[..]).or(with_fields);
         let terms = TermFilter::new(&self.probe.filter, self.policies, scanned);
         let Some(terms) = terms else { return self.read(times) };
         if scanned.is_some_and(<[_]>::is_empty) {
@@ -178,21 +198,49 @@ impl Scan<'_> {
     fn check(&mut self, position: Position, row: &RowCow<'_>) -> Result<(), Stop> {
         let row = DecisionRow(row.row());
         let filter = &self.probe.filter;
-        let mut entry = self.partition.entry(self.policies, row)?;
-        let mut work = 1;
+        let entry = self.partition.entry(self.policies, row)?;
 
         if filter.allows_outline(&entry.outline) && self.entity.is_none_or(|plan| plan.allows(&entry)) {
-            work += entry.load_label(self.partition.store)? + (row.body().len() / BYTES_PER_WORK) as u32;
-            if filter.allows_label(&entry) {
-                let decision = Bytes::from(entry.header.parts.concat());
-                let is_fraud = entry.is_fraud();
-                let label = entry.label;
-
-                self.hits.push(Hit { position, decision, label, is_fraud, description: None });
-            }
+            self.work += (row.body().len() / BYTES_PER_WORK) as u32;
+            self.check_fields_and_label(position, entry)?;
         }
 
-        self.charge(work, position)
+        self.charge(1, position)
+    }
+
+    fn check_fields_and_label(&mut self, position: Position, mut entry: Entry<'_>) -> Result<(), Abort> {
+        let store = self.partition.store;
+        let filter = &self.probe.filter;
+
+        let mut group = None;
+        if filter.fields.is_some() {
+            let is_own = |plan: &&FieldPlan<'_>| entry.policy.is_some_and(|it| std::ptr::eq(it, plan.policy));
+            let Some(plan) = self.fields.iter().find(is_own) else { return Ok(()) };
+
+            let mut row = None;
+            if plan.reads_row() {
+                self.work += LOOKUP_WORK;
+                row = entry.event_row(store)?;
+            }
+
+            let row = row.as_ref().map(|row| row.as_ref());
+            let candidate = Candidate { header: &entry.header, outline: &entry.outline, row };
+            if !plan.allows(&candidate)? {
+                return Ok(());
+            }
+            group = plan.group(&candidate)?;
+        }
+
+        self.work += entry.load_label(store)?;
+        if filter.allows_label(&entry) {
+            let decision = Bytes::from(entry.header.parts.concat());
+            let is_fraud = entry.is_fraud();
+            let label = entry.label;
+
+            self.hits.push(Hit { position, decision, label, is_fraud, description: None, group });
+        }
+
+        Ok(())
     }
 
     /// Records that the search has reached `frontier`, and stops it if it is at a limit.

@@ -5,7 +5,18 @@ use super::{
     *,
 };
 use serde_json::{Value as Json, json};
-use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};
+use tollgate_analysis::{
+    HistorySnapshot,
+    backtest::Backtest,
+    groups::{GroupOrder, Groups},
+    report,
+};
+use tollgate_casework::search::{
+    fields::{FieldFilter, PolicyScope},
+    filter::{Filter, LATEST_US},
+    merge::{Position, Probe},
+    scan::DecisionSearch,
+};
 use tollgate_rules::runtime::labels::{EventLabel, Label};
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
@@ -66,6 +77,25 @@ impl Shop {
         let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
         let labels = vec![EventLabel::new(id.to_string(), Some("fraud"))];
         self.database.call_system(&Label { policy, column: None, labels }).unwrap();
+    }
+
+    /// Returns the decisions grouped by `kind`, largest group first.
+    fn groups(&mut self) -> Json {
+        let scopes = vec![PolicyScope { pack: "p".into(), policy: "pay".into(), rulesets: None }];
+        let fields = Some(FieldFilter { conditions: Vec::new(), group_by: Some("kind".into()), scopes });
+        let filter = Filter { fields, ..Filter::default() };
+
+        let mut groups = Groups::new(self.database.next_us());
+        for partition in 0..4 {
+            let before = Position::start_of(LATEST_US);
+            let probe = Probe { filter: filter.clone(), partition, before, limit: 1 << 20, work: 1 << 20 };
+            for hit in self.database.call_system_in(partition.into(), &DecisionSearch { probe }).unwrap().hits
+            {
+                groups.add(self.database.registry().policies(), hit).unwrap();
+            }
+        }
+
+        json!(groups.top(GroupOrder::Decisions, 9))
     }
 
     /// Returns the report and the verification of the policy.
@@ -144,6 +174,13 @@ fn control_group_estimates_the_precision_of_declines() {
     for metric in ["precision", "recall"] {
         let [low, high] = [0, 1].map(|end| rule[format!("{metric}_interval")][end].as_f64().unwrap());
         assert!(low < 0.8 && 0.8 < high && high - low < 0.15, "{metric}: {rule}");
+    }
+
+    // The rule matches exactly the events of one group.
+    let group = shop.groups()[1].take();
+    assert_eq!(json!([group["value"], group["declined"]]), json!(["risky", 2000 - passed]));
+    for (name, value) in group["accuracy"].as_object().unwrap() {
+        assert_eq!(*value, rule[name], "{name}");
     }
 }
 

@@ -132,6 +132,21 @@ pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool
     PersonalNames::for_policy(policy, catalog).entities.iter().any(|personal| personal == entity)
 }
 
+/// Returns whether a field or computed column is masked in the decisions of an active policy.
+pub fn is_personal_field(context: MaskContext<'_>, policy: &Policy, name: &str) -> bool {
+    let reader = context.event_readers.get(&policy.event.table_name);
+    reader.is_some_and(|reader| shows_personal(context, *reader))
+        || PersonalNames::for_policy(policy, context.catalog).occurs_in(name)
+}
+
+/// Returns whether an earlier version of a policy masks any of `names` in its decisions. `version` holds the
+/// exposures of that pack version, and is empty if the version is unavailable.
+pub fn was_personal(catalog: &Catalog, version: &[Arc<Exposure>], policy: &Policy, names: &[&str]) -> bool {
+    let exposure = version.iter().find(|exposure| exposure.policy == policy.id.name);
+    let personal = exposure.map(|exposure| exposure.personal_names(catalog));
+    personal.map_or(version.is_empty(), |personal| names.iter().any(|name| personal.occurs_in(name)))
+}
+
 /// Returns whether any entity of a policy has personal keys, which links and appeals would expose.
 pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
     !PersonalNames::for_policy(policy, catalog).entities.is_empty()
