@@ -107,6 +107,44 @@ const checks = {
     await close();
   },
 
+  async "decisions are filtered and grouped by their fields"() {
+    const { page, close } = await open("decisions");
+    await support.choose(page, page.getByRole("combobox", { name: "Field" }), "cents");
+    await support.choose(page, page.getByRole("combobox", { name: "Operator" }), "is greater than");
+    await support.write(page, page.getByLabel("Value"), "1050");
+    await page.keyboard.press("Enter");
+    await shows(page, ["b3", "b2", "yen"]);
+
+    await support.choose(page, page.getByRole("combobox", { name: "Group by" }), "buyer");
+    const groups = page.getByRole("table", { name: "Groups" });
+    await groups.getByRole("row", { name: /^bob 2 €571.50 50% 0% 0 1 1 / }).waitFor();
+    await groups.getByRole("row", { name: /^ann 1 ¥60,000 100% / }).waitFor();
+    await checkAppearance(page, "decision-groups");
+
+    await support.press(page, groups.getByRole("link", { name: "bob" }));
+    await shows(page, ["b3", "b2"]);
+    assert.equal(new URL(page.url()).searchParams.get("where"), "cents>1050,buyer=bob");
+    await page.reload();
+    await support.press(page, page.getByRole("button", { name: "Remove cents filter" }));
+    await shows(page, ["b3", "b2", "b1"]);
+
+    await page.goto(`${node.base}/console/decisions?by=age&where=id!="a,b",code=JPY`);
+    await support.press(page, groups.getByRole("link", { name: "missing" }));
+    await page.getByRole("button", { name: "Remove age filter" }).waitFor();
+    assert.equal(new URL(page.url()).searchParams.get("where"), 'id!="a,b",code=JPY,age=null');
+    await shows(page, ["yen"]);
+    await close();
+  },
+
+  async "partial groups say what they cover and can be continued"() {
+    const stopEarly = (route) => route.continue({ url: `${route.request().url()}&max_decisions=60` });
+    const { page, close } = await open("decisions?by=code", intercepting(/v1\/decisions\/groups/, stopEarly));
+    await page.getByText(/cover only 60 decisions, back to /).waitFor();
+    await page.getByRole("button", { name: "Group older decisions" }).click();
+    await page.getByText(/^1 value in 4 decisions before /).waitFor();
+    await close();
+  },
+
   async "an event can be labeled from its decision"() {
     const { page, close } = await open("decisions/b1");
     await page.getByRole("button", { name: "Edit label" }).click();

@@ -102,9 +102,9 @@ export async function postWithRetry(url, body, signal) {
   }
 }
 
-/** Runs a backtest or report and returns its result. Aborting `signal` cancels the job on the server. */
-export async function runJob(url, body, signal, onProgress) {
-  const response = await request(url, { ...jsonOptions("POST", body), signal });
+/** Yields the values of an NDJSON response. The caller stops at the final one, so an end is a failure. */
+export async function* readLines(url, options) {
+  const response = await request(url, options);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
@@ -112,10 +112,15 @@ export async function runJob(url, body, signal, onProgress) {
     if (done) throw new Failure("unreachable", "Cannot reach this node");
     const lines = (rest + value).split("\n");
     rest = lines.pop();
-    for (const update of lines.filter(Boolean).map((line) => JSON.parse(line))) {
-      if (update.error) throw new Failure("rejected", update.error.message, update.error);
-      if (!update.progress) return update;
-      onProgress?.(update);
-    }
+    yield* lines.filter(Boolean).map((line) => JSON.parse(line));
+  }
+}
+
+/** Runs a backtest or report and returns its result. Aborting `signal` cancels the job on the server. */
+export async function runJob(url, body, signal, onProgress) {
+  for await (const update of readLines(url, { ...jsonOptions("POST", body), signal })) {
+    if (update.error) throw new Failure("rejected", update.error.message, update.error);
+    if (!update.progress) return update;
+    onProgress?.(update);
   }
 }

@@ -5,7 +5,9 @@ import { DECLINED } from "../../lib/decisions.js";
 import { findPolicy, fullName, usePolicies } from "../../lib/policies.js";
 import { html, useLayoutEffect, useState } from "../../vendor/preact.js";
 
-const FILTERS = "pack policy action outcome rule entity entity_type min_score max_score label".split(" ");
+const FILTERS = "pack policy action outcome rule entity entity_type min_score max_score label where".split(
+  " ",
+);
 const OUTCOMES = [
   ["accept", "Accepted"],
   ["review", "Held for review"],
