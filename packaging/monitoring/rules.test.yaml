@@ -179,6 +179,19 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_drift_variables{job="tollgate",instance="n1",policy="shop.checkout",status="drifted"}'
+        values: 0x9 2x15 stale
+      - series: 'tollgate_drift_variables{job="tollgate",instance="n2",policy="shop.checkout",status="drifted"}'
+        values: _x29 2x20
+      - series: 'tollgate_drift_variables{job="tollgate",instance="n1",policy="shop.checkout",status="stable"}'
+        values: 5x25
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 42m
+        expr: 'count(ALERTS{alertname="TollgateDrift",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_webhook_messages{job="tollgate",instance="n1",webhook="app",state="retrying"}'
         values: 0x9 1+1x20
     promql_expr_test:

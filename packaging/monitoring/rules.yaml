@@ -200,6 +200,16 @@ groups:
             Rows were trimmed before they could be delivered. Restore access to the export target and raise
             backlog_rows_max.
           runbook: "docs/operations/runbooks.md#tollgateexportlosesrows"
+      - alert: TollgateDrift
+        # The range bridges a failover, after which the new leader must repeat the check.
+        expr: max by (job, policy) (max_over_time(tollgate_drift_variables{status="drifted"}[10m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Fields, features or scores of {{ $labels.policy }} have drifted."
+          description: >-
+            The last 24 hours differ from earlier weeks. Open Drift in the console to compare them.
+          runbook: "docs/operations/runbooks.md#tollgatedrift"
       - alert: TollgateWebhookFailing
         expr: sum by (job, webhook) (tollgate_webhook_messages{state!="pending"}) > 0
         for: 15m

@@ -1,5 +1,6 @@
 //! End-to-end tests of the APIs for analysts: search, totals, cases, entities, webhooks and drafts.
 mod cases;
+mod drift;
 mod entities;
 mod overview;
 mod release;

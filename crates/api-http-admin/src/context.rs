@@ -10,8 +10,9 @@ use tollgate_node::{
         snapshot_thread::SnapshotTrigger, status_board::StatusBoard,
     },
 };
-use tollgate_services::status::{
-    consumer_lag::ConsumerLagSource, identity::NodeIdentity, node_status::StatusSource,
+use tollgate_services::{
+    rules::RulesService,
+    status::{consumer_lag::ConsumerLagSource, identity::NodeIdentity, node_status::StatusSource},
 };
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.
@@ -27,5 +28,6 @@ pub struct AdminContext {
     pub clock: Arc<ClockMonitor>,
     pub snapshots: SnapshotTrigger,
     pub status: Arc<StatusSource>,
+    pub rules: Arc<RulesService>,
     pub consumer_lag: Arc<dyn ConsumerLagSource>,
 }

@@ -15,6 +15,7 @@ mod comments;
 mod context;
 mod decisions;
 pub mod drafts;
+mod drift;
 mod entities;
 pub mod exports;
 pub mod health;
@@ -41,6 +42,7 @@ use tollgate_api_http::{
 pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Arc<AdminContext>) {
     table.add(context, openapi::routes());
     table.add(context, decisions::routes());
+    table.add(context, drift::routes());
     table.add(context, entities::routes());
     table.add(context, histories::routes());
     table.add(context, packs::routes());

@@ -61,6 +61,10 @@ impl Program {
         self.scope(event, at_us, observations).scalar(self.value_node(id)) == Err(NoValue::Overflow)
     }
 
+    pub fn model_names(&self) -> impl Iterator<Item = &str> {
+        self.code().models.iter().map(|call| call.name.as_str())
+    }
+
     /// Returns the name and score of each model.
     pub fn model_scores<'a>(
         &'a self,

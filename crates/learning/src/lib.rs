@@ -3,11 +3,13 @@
 //! - [`estimates`] computes precision and recall with inverse-probability weights.
 //! - [`sample`] reduces any number of events to a weighted sample of bounded size.
 //! - [`covering`] learns rules from that sample.
+//! - [`drift`] compares two samples of a variable.
 //!
-//! The crate works on numbers, and does not depend on policies or their language.
+//! The crate does not depend on policies or their language.
 
 mod bins;
 pub mod covering;
+pub mod drift;
 pub mod estimates;
 pub mod sample;
 

@@ -176,6 +176,7 @@ impl Services {
             schema_changes: core.schema_changes.clone(),
             change_control: change_control.clone(),
             process: process.clone(),
+            drift: Default::default(),
         });
 
         let export_stats = Arc::new(ExportStats::default());

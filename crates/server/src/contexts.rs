@@ -118,6 +118,7 @@ pub(super) fn http_admin(
         clock: core.clock.clone(),
         snapshots: core.snapshots.clone(),
         status: services.status.clone(),
+        rules: services.rules.clone(),
         consumer_lag,
     })
 }

@@ -1,6 +1,7 @@
 //! `GET /metrics`: node metrics in the Prometheus format, documented in docs/operations/monitoring.md.
 
 mod capacity;
+mod drift;
 mod exposition;
 mod kafka;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use axum::{
 };
 use exposition::{Exposition, Family};
 use std::sync::Arc;
+use tollgate_analysis::drift::DriftReport;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::webhooks::WebhookStatus;
 use tollgate_node::{
@@ -41,12 +43,20 @@ pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
 async fn get_metrics(State(context): State<Arc<AdminContext>>) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     let lags = kafka::read(&*context.consumer_lag).await;
-    ([content_type], render(&NodeStatus::gather(&context.status), &lags, &context.webhooks.cached_statuses()))
+    let webhooks = context.webhooks.cached_statuses();
+    let drift = tollgate_services::rules::drift::latest(&context.rules);
+    ([content_type], render(&NodeStatus::gather(&context.status), &lags, &webhooks, &drift))
 }
 
-fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -> String {
+fn render(
+    status: &NodeStatus,
+    lags: &ConsumerLag,
+    webhooks: &[WebhookStatus],
+    drift: &[Arc<DriftReport>],
+) -> String {
     let mut out = Exposition::default();
     calls(&mut out, &status.calls);
+    drift::write(&mut out, drift);
     tables(&mut out, &status.storage.tables);
     capacity::write(&mut out, status);
     replication(&mut out, &status.service.partitions);

@@ -6,6 +6,7 @@ mod cases;
 mod control_group;
 mod copies;
 mod disk_reads;
+mod drift;
 mod edge_cases;
 mod erasure;
 mod evasion;

@@ -39,6 +39,7 @@ pub async fn run(service: Arc<RulesService>) {
             () = run_schedules(&service) => {}
             () = super::pending::run(&service) => {}
             () = super::indexing::run(&service) => {}
+            () = super::drift::run(&service) => {}
             () = expire_models(&service) => {}
         }
 

@@ -5,6 +5,7 @@
 pub mod background;
 pub mod conflict;
 pub mod deployment;
+pub mod drift;
 mod indexing;
 pub mod jobs;
 pub mod pack_tests;
@@ -36,4 +37,5 @@ pub struct RulesService {
     pub schema_changes: Arc<SchemaChanges>,
     pub change_control: ChangeControl,
     pub process: Arc<ProcessMonitor>,
+    pub drift: drift::DriftReports,
 }
