@@ -24,6 +24,11 @@ fn overview_page() {
 }
 
 #[test]
+fn drift_page() {
+    browse("drift.js");
+}
+
+#[test]
 fn decision_pages() {
     browse("decisions.js");
 }

@@ -65,11 +65,12 @@ function RangeFields({ initial, allowAll }) {
     </div>`;
 }
 
-/** Calls `onChange({ from, to })`. `allowAll` adds an option without bounds. */
-export function DateRangePicker({ from, to, onChange, presets = PRESETS, allowAll }) {
+/** Calls `onChange({ from, to })`. `allowAll` adds an option without bounds, named `allLabel`. */
+export function DateRangePicker({ from, to, onChange, presets = PRESETS, allowAll, ...labels }) {
+  const { label = "Time range", allLabel = "All" } = labels;
   const resolved = resolveRange({ from, to });
   const local = { from: toLocal(resolved.from), to: toLocal(resolved.to) };
-  const options = [...presets.map((preset) => [`-${preset}`, preset]), ...(allowAll ? [["", "All"]] : [])];
+  const options = [...presets.map((preset) => [`-${preset}`, preset]), ...(allowAll ? [["", allLabel]] : [])];
   const value = !to && options.some(([offset]) => offset === (from ?? "")) ? (from ?? "") : "custom";
   const apply = (values) => {
     const [from, to] = [values.from, values.to].map((text) => text && new Date(text).toISOString());
@@ -82,6 +83,6 @@ export function DateRangePicker({ from, to, onChange, presets = PRESETS, allowAl
     openDialog({ title: "Date range", submit: "Apply", fields, onSubmit: apply });
   };
   const custom = ["custom", value === "custom" && describe(local) ? `Custom: ${describe(local)}` : "Custom"];
-  return html`<${Segmented} label="Time range" value=${value} options=${[...options, custom]}
+  return html`<${Segmented} label=${label} value=${value} options=${[...options, custom]}
     onChange=${select} />`;
 }

@@ -17,6 +17,7 @@ const PATHS = {
   copy: "M6 6h8v8H6zM3.5 10H2V2h8v1.5",
   download: "M8 2v8M5 7l3 3 3-3M2.5 11v2.5h11V11",
   edit: "m11 2 3 3-8.5 8.5L2 14l.5-3.5z",
+  histogram: "M2 14h12M4 11.5V8M8 11.5v-9M12 11.5V6",
   inbox: "M2 9l2-6h8l2 6v4H2zM2 9h3.5l1 1.5h3l1-1.5H14",
   info: `${CIRCLE}M8 7.5V11M8 5v.01`,
   link: "m6 10 4-4M7 4l1-1a3.5 3.5 0 0 1 5 5l-1 1M9 12l-1 1a3.5 3.5 0 0 1-5-5l1-1",

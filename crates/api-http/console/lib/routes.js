@@ -10,6 +10,7 @@ export const ROUTES = {
   __proto__: null,
   overview: { title: "Overview", group: "Investigate", icon: "chart", permissions: ["DECISIONS"] },
   decisions: { title: "Decisions", group: "Investigate", icon: "list", permissions: ["DECISIONS"] },
+  drift: { title: "Drift", group: "Investigate", icon: "histogram", permissions: ["DECISIONS"] },
   cases: {
     title: "Cases",
     group: "Investigate",
