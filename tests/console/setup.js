@@ -167,6 +167,11 @@ const checks = {
     await page.getByRole("link", { name: /^Imported 290/ }).waitFor();
     await page.goto(`${empty.base}/console/decisions?from=all`);
     await page.getByText("Includes 290 imported events.").waitFor();
+
+    await empty.post("/api/v1/decide/old", { event_id: "live", column_2: "K1", column_3: 1 });
+    await page.goto(`${empty.base}/console/`);
+    await press(page, page.getByRole("link", { name: "Show imported events" }));
+    await page.getByRole("link", { name: /^Imported 290/ }).waitFor();
     await close(["503"]);
   },
 

@@ -30,7 +30,7 @@ pub const TIME_JOINER: &str = " + ";
 /// The start of a time column that counts from an arbitrary start: 2000-01-01.
 const ORIGIN_US: i64 = 946_684_800_000_000;
 
-/// The default time between rows that have none. At this rate, 100 reviews per day are about 1% of the events.
+/// The default time between rows that have none. At this rate, 100 reviews per day are about 1% of events.
 pub const ROW_INTERVAL_US: i64 = 10_000_000;
 
 const COLUMNS_MAX: usize = 10_000;

@@ -7,6 +7,7 @@ use tollgate::cli::rows_of_csv;
 use tollgate_backup::manifest::{self, Manifest};
 use tollgate_client::catalog::DeclaredField;
 use tollgate_config::Config;
+use tollgate_formats::csv::{Chunk, FileFormat};
 use tollgate_loadgen::replay::{locations::Locations, survey::Survey, tap};
 use tollgate_schema::{
     catalog::Catalog,
@@ -409,6 +410,12 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
 pub(super) const CSV: Decoder = Decoder {
     name: "csv_lines",
     target: |bytes| {
+        // The server reads the same bytes as an event file, in chunks.
+        let format = FileFormat::default();
+        if let Ok(first) = Chunk::read(bytes, false, &format, None, 2) {
+            drop(Chunk::read(&bytes[first.bytes..], true, &format, Some(first.position), usize::MAX));
+        }
+
         let types = [
             Type::TinyInt,
             Type::BigInt,

@@ -26,7 +26,8 @@ const PAYEES: &str =
 const QUALIFIERS: &str = "from to source src origin destination credit bank tx";
 pub(super) const LABELS: &str = "is_fraud isfraud fraud fraudulent label chargeback cbk laundering class target \
     scenario disputed dispute";
-const MEASURES: &str = "balance saldo boeksaldo discount tax fee score rate ratio percent lat latitude lon long lng longitude distance";
+const MEASURES: &str = "balance saldo boeksaldo discount tax fee score rate ratio percent lat latitude lon \
+    long lng longitude distance";
 const NON_LATIN_MONEY: [&str; 4] = ["金额", "金額", "금액", "сумма"];
 const DEVICES: &str = "device ip";
 const RECEIVERS: &str = "to dest destination target";
@@ -178,17 +179,7 @@ impl Roles {
             time.extend(free.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(())));
         }
 
-        let mut warnings = Vec::new();
-        if time.is_empty() {
-            warnings.push(row_order_warning(options, columns)?);
-        } else if time.iter().all(|index| columns[*index].categories().is_some_and(|all| all.len() == 1)) {
-            warnings.push(format!(
-                "all events have the same time, so every window spans the whole file; if the time is a \
-                 placeholder, set {} to none",
-                style.name("time")
-            ));
-        }
-
+        let mut warnings = Vec::from_iter(time_warning(options, columns, &time)?);
         let label = label.or(free.guess(options.label.is_some(), |column| {
             let rank = column.rank(LABELS)?;
             let has_values =
@@ -217,22 +208,7 @@ impl Roles {
             },
         ));
 
-        let amount = amount.or(free.guess(options.amount.is_some(), |column| {
-            let header = column.header.to_lowercase();
-            let rank =
-                column.rank(MONEY).or(NON_LATIN_MONEY.iter().position(|word| header.contains(word)))?;
-            has_amounts(column).then(|| (is_sparse(column), rank, column.name.len()))
-        }));
-
-        // Without a telling name, an amount is a number with cents. Spreadsheets omit a final zero, but a plain
-        // number with one fractional digit is more often a measurement.
-        let digits_min = if file.number_format == NumberFormat::Plain { 2 } else { 1 };
-        let amount = amount.or(free.guess(options.amount.is_some() || amount.is_some(), |column| {
-            let is_number = matches!(column.value_type(), Type::Decimal | Type::Float);
-            let has_cents = is_number && (digits_min..=2).contains(&column.fraction_digits_max);
-            let is_amount = has_cents && column.present * 2 > file.rows && !column.is_named(MEASURES);
-            is_amount.then_some((column.fraction_digits_max < 2, is_sparse(column), column.has_negative))
-        }));
+        let amount = if options.amount.is_some() { amount } else { guess_amount(&mut free, file, is_sparse) };
         let id = id.or(free.guess(options.id.is_some(), |column| {
             let rank = column.rank(&format!("{EVENTS} id uuid"))?;
             let is_id = column.is_unique()
@@ -315,6 +291,28 @@ impl Roles {
     pub(super) fn has_derived_time(&self) -> bool {
         self.time.len() > 1 || self.time_unit_us.is_some()
     }
+}
+
+fn guess_amount(
+    free: &mut Candidates<'_>,
+    file: &FileProfile,
+    is_sparse: impl Fn(&Profile) -> bool,
+) -> Option<usize> {
+    let named = free.guess(false, |column| {
+        let header = column.header.to_lowercase();
+        let rank = column.rank(MONEY).or(NON_LATIN_MONEY.iter().position(|word| header.contains(word)))?;
+        has_amounts(column).then(|| (is_sparse(column), rank, column.name.len()))
+    });
+
+    // Without a telling name, an amount is a number with cents. Spreadsheets omit a final zero, but a plain
+    // number with one fractional digit is more often a measurement.
+    let digits_min = if file.number_format == NumberFormat::Plain { 2 } else { 1 };
+    named.or(free.guess(named.is_some(), |column| {
+        let is_number = matches!(column.value_type(), Type::Decimal | Type::Float);
+        let has_cents = is_number && (digits_min..=2).contains(&column.fraction_digits_max);
+        let is_amount = has_cents && column.present * 2 > file.rows && !column.is_named(MEASURES);
+        is_amount.then_some((column.fraction_digits_max < 2, is_sparse(column), column.has_negative))
+    }))
 }
 
 /// Guesses a payer, a payee and a device. Names take precedence, and values decide if none is telling.
@@ -406,9 +404,20 @@ fn time_rank(column: &Profile) -> Option<impl Ord + use<>> {
     is_time.then(|| (is_other, !has_times(column), is_date_only, column.rank(TIMES).unwrap_or(usize::MAX)))
 }
 
-/// Explains that the file is read without times. Fails if an option describes a time column.
-fn row_order_warning(options: &PackOptions, columns: &[Profile]) -> Result<String> {
+/// Returns a warning if the events have no usable times. Fails if an option describes a missing time column.
+fn time_warning(options: &PackOptions, columns: &[Profile], time: &[usize]) -> Result<Option<String>> {
     let style = options.style;
+    if !time.is_empty() {
+        let is_constant = |index: &usize| columns[*index].categories().is_some_and(|all| all.len() == 1);
+        return Ok(time.iter().all(is_constant).then(|| {
+            format!(
+                "all events have the same time, so every window spans the whole file; if the time is a \
+                 placeholder, set {} to none",
+                style.name("time")
+            )
+        }));
+    }
+
     ensure!(
         options.time_format.is_none(),
         "no column matches {}; correct it, or {}",
@@ -426,10 +435,10 @@ fn row_order_warning(options: &PackOptions, columns: &[Profile]) -> Result<Strin
         ),
         None => format!("; if a column holds the event time, {}", style.instruction("time")),
     };
-    Ok(format!(
+    Ok(Some(format!(
         "without an event time, the rows are taken in file order at a made-up rate, so no rule reads earlier \
          events, label delays do not apply, and figures per day are arbitrary{remedy}"
-    ))
+    )))
 }
 
 fn time_format(column: &Profile, style: OptionStyle, warnings: &mut Vec<String>) -> Result<Option<String>> {
@@ -440,7 +449,8 @@ fn time_format(column: &Profile, style: OptionStyle, warnings: &mut Vec<String>)
             for (format, other) in [(first, second), (second, first)] {
                 if let Some(reason) = format.evidence_against(other) {
                     warnings.push(format!(
-                        "the dates in {header} are read as '{}', because {reason}; if that is wrong, {remedy} '{}'",
+                        "the dates in {header} are read as '{}', because {reason}; if that is wrong, \
+                         {remedy} '{}'",
                         format.pattern, other.pattern
                     ));
                     return Ok(Some(format.pattern.clone()));

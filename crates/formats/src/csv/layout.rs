@@ -108,8 +108,8 @@ impl Layout {
         self.separator != Separator::Space || !text.is_empty()
     }
 
-    /// Removes repeated spaces, and the separators at the end of a row if most rows have them. In other files,
-    /// an extra field indicates an unquoted separator that has shifted the values.
+    /// Removes repeated spaces, and the separators at the end of a row if most rows have them. In other
+    /// files, an extra field indicates an unquoted separator that has shifted the values.
     #[inline]
     pub(super) fn remove_padding(&self, fields: &mut StringRecord) {
         if self.separator == Separator::Space {
@@ -191,7 +191,7 @@ impl Sample {
     }
 }
 
-/// Returns false if the first record has numbers or dates, unless as many of its texts stand above such values.
+/// Returns false if the first record has numbers or dates, unless as many of its names head such values.
 fn starts_with_header(records: &[Record]) -> bool {
     let [Record { fields: first, .. }, rows @ ..] = records else { return true };
     let is_name_of_values = |(column, text): &(usize, &str)| {

@@ -26,7 +26,7 @@ const WEEK = 2;
 
 const newest = async () => (await get("/api/v1/decisions", { limit: 1 })).decisions[0];
 
-/** Returns the period of each policy's events that precede all `RANGES`, if they are imported or its only ones. */
+/** Returns the period of each policy's events before all `RANGES`, if imported or its only ones. */
 async function readArchived(recent) {
   const to = Math.ceil((Date.now() - RETENTION_MS) / DAY_MS) * DAY_MS;
   const { rows } = await readTotals({ from: 0, to }, { group_by: "policy" });

@@ -65,7 +65,9 @@ export default function Overview() {
 
 function OlderEvents({ from, to }) {
   const show = html`<${Button} small href=${urlWith({ from, to })}>Show imported events<//>`;
-  return html`<${Notice} actions=${show}>This policy has imported events from ${date(from)} to ${date(to)}.<//>`;
+  return html`<${Notice} actions=${show}>
+    This policy has imported events from ${date(from)} to ${date(to)}.
+  <//>`;
 }
 
 /** Reads the initial view, and polls until the server has a decision. */

@@ -125,12 +125,12 @@ export function Columns({ sample: { file, ...sample }, onReady }) {
     setFormat({ ...format, ...changes });
     setChosen({});
   };
-  const formatForm = html`<${FormatForm} chosen=${format} detected=${data?.format} onChange=${changeFormat} />`;
+  const formatForm = html`<${FormatForm} chosen=${format} detected=${data?.format}
+    onChange=${changeFormat} />`;
   const learning = html`<p class="muted" role="status">Reading the file and learning rules…</p>`;
   if (!data) {
-    return html`<${Card} title=${file.name}>
-      <div class="stack">${query.error ? [html`<${ActionError} error=${query.error} />`, formatForm] : learning}</div>
-    <//>`;
+    const content = query.error ? html`<${ActionError} error=${query.error} />${formatForm}` : learning;
+    return html`<${Card} title=${file.name}><div class="stack">${content}</div><//>`;
   }
 
   // The user's choices take precedence, so that an explicit "none" is not guessed again.
