@@ -176,7 +176,7 @@ fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
 }
 
 /// Adds the configured rule packs.
-pub(super) fn with_packs(registry: Registry, directories: &[PathBuf]) -> Result<Registry> {
+fn with_packs(registry: Registry, directories: &[PathBuf]) -> Result<Registry> {
     directories.iter().try_fold(registry, |registry, pack_dir| Ok(registry.pack(&packs::read(pack_dir)?)?))
 }
 

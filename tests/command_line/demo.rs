@@ -47,7 +47,7 @@ fn second_run_recovers_data_directory() {
 #[test]
 fn simulators_keep_running_after_authentication_is_enabled() {
     for (kind, failures) in
-        [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50 --history-days 0", "failed")]
+        [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50 --history-days 1", "failed")]
     {
         let directory = tempfile::tempdir().unwrap();
         let http = free_address();

@@ -213,6 +213,5 @@ const checks = {
 
 support.run(
   checks,
-  async () =>
-    (shop = await support.demo("payments", "--history-days", "3", "--rate", "1", "--kafka-rate", "1")),
+  async () => (shop = await support.demo("payments", "--history-days", "3", "--rate", "0.001")),
 );

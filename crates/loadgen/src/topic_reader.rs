@@ -51,13 +51,8 @@ impl ConsumerContext for QuietContext {}
 type Consumer = BaseConsumer<QuietContext>;
 
 impl TopicReader {
-    /// Starts consuming as a member of `group`. New records are counted and passed to `on_value`.
-    pub fn start(
-        kafka: &str,
-        topic: &'static str,
-        group: &str,
-        on_value: impl Fn(&[u8]) + Send + 'static,
-    ) -> Result<TopicReader> {
+    /// Starts consuming as a member of `group`. Only new records are counted.
+    pub fn start(kafka: &str, topic: &'static str, group: &str) -> Result<TopicReader> {
         let failed = || format!("{topic} cannot be read");
         let mut config = kafka::client_config(kafka, &kafka.parse()?)?;
         config.set("client.id", "tollgate-demo").set("group.id", group);
@@ -72,14 +67,8 @@ impl TopicReader {
         let read = Arc::default();
         let stop = Arc::new(StopSignal::default());
         let expected = Arc::default();
-        let worker = Worker {
-            consumer,
-            topic,
-            start_offsets,
-            on_value: Box::new(on_value),
-            read: Arc::clone(&read),
-            stop: Arc::clone(&stop),
-        };
+        let worker =
+            Worker { consumer, topic, start_offsets, read: Arc::clone(&read), stop: Arc::clone(&stop) };
 
         let worker_expected = Arc::clone(&expected);
         let thread = std::thread::Builder::new().name("topic-reader".to_string());
@@ -117,15 +106,11 @@ fn end_offsets(consumer: &Consumer, topic: &str) -> Result<Vec<i64>> {
     Ok(end_offsets)
 }
 
-/// A callback that receives each record's value.
-type ValueCallback = Box<dyn Fn(&[u8]) + Send>;
-
 struct Worker {
     consumer: Consumer,
     topic: &'static str,
     /// The first offset of this run in each partition.
     start_offsets: Vec<i64>,
-    on_value: ValueCallback,
     read: Arc<Mutex<ReadProgress>>,
     stop: Arc<StopSignal>,
 }
@@ -159,10 +144,6 @@ impl Worker {
         let start = usize::try_from(partition).ok().and_then(|partition| self.start_offsets.get(partition));
         if start.is_some_and(|start| offset < *start) {
             return;
-        }
-
-        if let Some(value) = value {
-            (self.on_value)(value);
         }
 
         let mut read = self.read.lock();

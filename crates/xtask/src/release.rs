@@ -22,7 +22,7 @@ const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payme
 
 /// Commands that run repeatedly during `ANALYSES_DEMO`, so that their code appears in the profile. The
 /// compiler optimizes code that is missing from the profile for size instead of speed.
-const ANALYSES: [&str; 2] = ["rules backtest payments-pack", "rules report payments_pack"];
+const ANALYSES: [&str; 2] = ["rules backtest demo-packs/shop", "rules report shop"];
 const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 
 /// `bench` commands that add large policies and sums over sliding windows to the profile, because the demos

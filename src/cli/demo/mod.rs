@@ -132,7 +132,7 @@ impl Demo {
 
         drive::kafka::credentials(&"localhost".parse()?)?;
         if let Some(OtherDemo::Payments(payments)) = self.other {
-            return payments.run(tollgate_metro::registry());
+            return payments.run();
         }
 
         // The live table already shows a stalled export, so suppress those warnings.
@@ -190,7 +190,7 @@ impl Demo {
 
         created?;
         let kafka = node.kafka_address.to_string();
-        let reader = TopicReader::start(&kafka, "FRAUD", "tollgate-demo", |_| ())?;
+        let reader = TopicReader::start(&kafka, "FRAUD", "tollgate-demo")?;
         let began = clock::now();
         drive.end = self.seconds.end();
 

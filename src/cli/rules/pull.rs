@@ -78,7 +78,7 @@ pub(super) fn bases(directory: &Path) -> Result<Vec<String>> {
 }
 
 /// Records that a directory was deployed as, or pulled from, a ruleset.
-pub(super) fn record_base(directory: &Path, ruleset: &str) -> Result<()> {
+pub(in crate::cli) fn record_base(directory: &Path, ruleset: &str) -> Result<()> {
     let mut bases = recorded_bases(directory)?;
     bases.retain(|base| base != ruleset);
     bases.push(ruleset.to_string());

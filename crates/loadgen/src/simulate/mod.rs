@@ -1,17 +1,14 @@
 //! Simulators for the metro and payment demos.
 //!
 //! - [`mod@line`] defines the stations and trains, and `choice` picks stations at random.
-//! - `trains`, [`cards`], [`riders`], [`payments`] and `shop` generate events from a given clock and random
-//!   source.
-//! - [`tally`] and [`assessments`] count the results.
+//! - `trains`, [`cards`], [`riders`] and `shop` generate events from a given clock and random source.
+//! - [`tally`] counts the results.
 //! - [`drive`] sends the events to a server. It is the only module that performs I/O.
 
-pub mod assessments;
 pub mod cards;
 pub(crate) mod choice;
 pub mod drive;
 pub mod line;
-pub mod payments;
 pub mod riders;
 pub(crate) mod shop;
 pub mod tally;

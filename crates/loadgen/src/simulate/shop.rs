@@ -3,7 +3,7 @@
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::Serialize;
-use std::f64::consts::TAU;
+use std::{f64::consts::TAU, ops::Range};
 
 pub(crate) const HOUR_US: i64 = 3_600_000_000;
 pub(crate) const DAY_US: i64 = 24 * HOUR_US;
@@ -12,6 +12,15 @@ const CHECKOUTS_PER_DAY: i64 = 240;
 const CUSTOMERS: u32 = 900;
 const TAKEOVERS_PER_DAY: i64 = 4;
 const ATTACK_CHECKOUTS: u32 = 300;
+
+/// The number of the first customer who has no history.
+const NEW_CUSTOMERS: u32 = 10_000;
+/// The number of the first bot of the live traffic, which is above that of any customer.
+const BOTS: u32 = 100_000_000;
+/// The length of a cycle of live traffic, and the positions in it that belong to a bot.
+const CYCLE_CHECKOUTS: u64 = 300;
+const BOT_CHECKOUTS: Range<u64> = 8..20;
+const LIVE_TAKEOVER_PROBABILITY: f64 = 0.015;
 
 /// The number of the ring's device. Its accounts have the following numbers.
 const RING: u32 = 7000;
@@ -55,11 +64,39 @@ pub(crate) fn account_id(customer: u32) -> String {
 /// A generator of checkouts.
 pub(crate) struct Shop {
     random: SmallRng,
+    customers: u32,
+    /// The number of live checkouts so far.
+    live_count: u64,
+    /// The customer number of the current bot.
+    bot: u32,
 }
 
 impl Shop {
     pub(crate) fn new(seed: u64) -> Shop {
-        Shop { random: SmallRng::seed_from_u64(seed) }
+        Shop { random: SmallRng::seed_from_u64(seed), customers: CUSTOMERS, live_count: 0, bot: BOTS }
+    }
+
+    /// Adds enough customers that each buys at most about twice an hour at the given rate.
+    pub(crate) fn for_rate(self, per_second: f64) -> Shop {
+        let customers = (per_second * 1800.0) as u32;
+        Shop { customers: customers.clamp(CUSTOMERS, BOTS / 2), ..self }
+    }
+
+    /// Returns the next checkout of the live traffic, which starts with a short card-testing attack.
+    pub(crate) fn live(&mut self) -> Checkout {
+        let position = self.live_count % CYCLE_CHECKOUTS;
+        self.live_count += 1;
+        if position == 0 {
+            self.bot = self.random.random_range(BOTS..10 * BOTS);
+        }
+
+        if BOT_CHECKOUTS.contains(&position) {
+            self.probe(self.bot)
+        } else if self.random.random_bool(LIVE_TAKEOVER_PROBABILITY) {
+            self.takeover()
+        } else {
+            self.ordinary()
+        }
     }
 
     /// Returns the checkouts of the `days` before `end_us`, unordered, with their times in microseconds since
@@ -95,15 +132,16 @@ impl Shop {
     }
 
     /// Returns the time until the next ordinary checkout. Traffic peaks at 16:00 UTC.
-    pub(crate) fn interval_us(&mut self, at_us: i64) -> i64 {
+    fn interval_us(&mut self, at_us: i64) -> i64 {
         let phase = (at_us - 16 * HOUR_US).rem_euclid(DAY_US) as f64 / DAY_US as f64;
         let per_day = CHECKOUTS_PER_DAY as f64 * (1.0 + 0.5 * (TAU * phase).cos());
         (DAY_US as f64 / per_day * self.random.random_range(0.1..1.9)) as i64
     }
 
     /// Returns a legitimate checkout. A few look suspicious, so that the rules have false positives.
-    pub(crate) fn ordinary(&mut self) -> Checkout {
-        let customer = 1000 + self.random.random_range(0..CUSTOMERS);
+    fn ordinary(&mut self) -> Checkout {
+        let index = self.random.random_range(0..self.customers);
+        let customer = index + if index < CUSTOMERS { 1000 } else { NEW_CUSTOMERS };
         let mut checkout = self.checkout_by(customer);
         if self.random.random_bool(0.07) {
             checkout.ip_country = self.choose(&COUNTRIES);
@@ -120,7 +158,8 @@ impl Shop {
         let country = COUNTRIES[customer as usize % COUNTRIES.len()];
         let magnitude = 2.8 + self.random.random::<f64>() + self.random.random::<f64>();
         Checkout {
-            checkout_id: self.id("ch"),
+            // A long run at a high rate would repeat a shorter ID.
+            checkout_id: format!("ch_{:014x}", self.random.random::<u64>() >> 8),
             account_id: account_id(customer),
             card_id: format!("card_{customer}"),
             device_id: Some(format!("dev_{customer}")),
@@ -164,20 +203,26 @@ impl Shop {
         purchases.collect()
     }
 
-    /// Returns the small payments of three bots in the last complete hour from 02:00 to 03:00 UTC.
+    /// Returns the small payments of three bots from 02:00 to 03:00 UTC, one to two days ago. A later attack
+    /// would make the demo open with a drift warning.
     fn attack(&mut self, end_us: i64) -> Vec<(i64, Checkout)> {
-        let start_us = (end_us - 3 * HOUR_US).div_euclid(DAY_US) * DAY_US + 2 * HOUR_US;
+        let start_us = (end_us - DAY_US - 4 * HOUR_US).div_euclid(DAY_US) * DAY_US + 2 * HOUR_US;
         let probes = (0..ATTACK_CHECKOUTS).map(|number| {
-            let checkout = Checkout {
-                card_id: self.id("card"),
-                cents: self.random.random_range(50..300),
-                merchant: MERCHANTS[7],
-                ..self.fraud_by(8001 + number % 3)
-            };
+            let checkout = self.probe(8001 + number % 3);
             (start_us + self.random.random_range(HOUR_US / 10..HOUR_US * 9 / 10), checkout)
         });
 
         probes.collect()
+    }
+
+    /// Returns a bot's small payment with a stolen card number.
+    fn probe(&mut self, bot: u32) -> Checkout {
+        Checkout {
+            card_id: self.id("card"),
+            cents: self.random.random_range(50..300),
+            merchant: MERCHANTS[7],
+            ..self.fraud_by(bot)
+        }
     }
 
     fn id(&mut self, prefix: &str) -> String {
@@ -198,7 +243,7 @@ mod tests {
     fn ring_and_attack_are_complete_at_any_time_of_day() {
         for half_hour in 0..48 {
             let end_us = 20_000 * DAY_US + half_hour * HOUR_US / 2;
-            let history = Shop::new(0).history(2, end_us);
+            let history = Shop::new(0).history(3, end_us);
             let ring =
                 history.iter().filter(|(_, checkout)| checkout.device_id.as_deref() == Some("dev_7000"));
             assert_eq!(BTreeSet::from_iter(ring.map(|(_, checkout)| &checkout.account_id)).len(), 6);

@@ -17,8 +17,14 @@ use tollgate_sys::{
     stop::StopSignal,
 };
 
-/// Creates `config.data_dir` with `days` of history.
-pub(super) fn generate(config: &Config, registry: Arc<Registry>, days: u8, stop: &StopSignal) -> Result<()> {
+/// Creates `config.data_dir` with `days` of history. Returns the IDs of the checkouts whose chargebacks are
+/// still to come.
+pub(super) fn generate(
+    config: &Config,
+    registry: Arc<Registry>,
+    days: u8,
+    stop: &StopSignal,
+) -> Result<Vec<String>> {
     eprintln!("generating {days} days of history");
     let data_dir: PathBuf = config.data_dir.components().collect();
     let staging = data_dir.with_added_extension(format!("partial-{:x}", clock::entropy()));
@@ -30,8 +36,10 @@ pub(super) fn generate(config: &Config, registry: Arc<Registry>, days: u8, stop:
         ..config.clone()
     };
 
-    let result =
-        replay(config, registry, days.into(), stop).and_then(|()| Ok(fs::rename(&staging, data_dir)?));
+    let result = replay(config, registry, days.into(), stop).and_then(|pending| {
+        fs::rename(&staging, data_dir)?;
+        Ok(pending)
+    });
     if result.is_err() {
         let _ = fs::remove_dir_all(&staging);
     }
@@ -39,7 +47,7 @@ pub(super) fn generate(config: &Config, registry: Arc<Registry>, days: u8, stop:
     result.context("cannot generate the history")
 }
 
-fn replay(config: Config, registry: Arc<Registry>, days: i64, stop: &StopSignal) -> Result<()> {
+fn replay(config: Config, registry: Arc<Registry>, days: i64, stop: &StopSignal) -> Result<Vec<String>> {
     let style = ProgressStyle::with_template("{bar:40} day {pos}/{len}")?;
     let bar = ProgressBar::new(days.unsigned_abs()).with_style(style);
     let end_us = clock::wall_us();

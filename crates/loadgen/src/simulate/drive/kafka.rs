@@ -1,9 +1,9 @@
-//! Sends train events, recharges and payments to Kafka topics with an idempotent producer.
+//! Sends train events and recharges to Kafka topics with an idempotent producer.
 //!
 //! Only delivery is measured, not the results of the procedures that the topics invoke.
 
-use super::{DRAIN_TIMEOUT, DriverContext, Stopwatch, cards::RechargeSchedule, trains::Timetable};
-use crate::simulate::{cards::Recharge, payments::Payments, tally::CallTally, trains::TrainEvent};
+use super::{DRAIN_TIMEOUT, DriverContext, cards::RechargeSchedule, trains::Timetable};
+use crate::simulate::{cards::Recharge, tally::CallTally, trains::TrainEvent};
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -16,13 +16,11 @@ use rdkafka::{
     types::RDKafkaErrorCode,
 };
 use std::{sync::Arc, time::Instant};
-use tollgate_client::{Credentials, ServerAddress, pacer::Pacer};
+use tollgate_client::{Credentials, ServerAddress};
 use tollgate_schema::value::Value;
-use tollgate_sys::clock;
 
 const TRAIN_TOPIC: &str = "TRAINTOPIC";
 const RECHARGE_TOPIC: &str = "RECHARGE";
-const PAYMENT_TOPIC: &str = "transaction_topic";
 /// The delivery timeout for a record.
 const DELIVERY_MAX_MS: &str = "10000";
 
@@ -173,28 +171,6 @@ pub fn recharges(
     while let Some(batch) = recharges.next(drive) {
         for (recharge, due) in batch {
             sender.send(&recharge_text(&recharge), due)?;
-        }
-    }
-
-    sender.finish()
-}
-
-/// Sends payments to the Kafka port at `kafka` at the given rate.
-pub fn payments(
-    drive: &DriverContext,
-    kafka: &str,
-    per_second: f64,
-    mut payments: Payments,
-    tally: &Arc<Mutex<CallTally>>,
-) -> Result<()> {
-    let sender = Sender::open(kafka, drive, PAYMENT_TOPIC, tally)?;
-    let mut pacer = Pacer::new(per_second, 0);
-    let watch = Stopwatch::start();
-    while drive.wait_until(watch.at(pacer.next_us())) {
-        let now_us = watch.now_us();
-        while let Some(due_us) = pacer.take(now_us) {
-            let record = serde_json::to_string(&payments.transaction(clock::wall_us()))?;
-            sender.send(&record, watch.at(due_us))?;
         }
     }
 

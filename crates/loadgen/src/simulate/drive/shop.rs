@@ -1,27 +1,28 @@
 //! Replays the marketplace's history through the HTTP API, including deployments, verdicts and chargebacks.
 
-use super::{DriverContext, payments::label_request};
 use crate::simulate::shop::{self, Checkout, DAY_US, HOUR_US, Shop};
 use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, to_value};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 use tollgate_api_http::{
     arguments::Author,
     lists::{ListChangeRequest, NewListEntry},
 };
 use tollgate_api_http_admin::{
-    casework::ReviewRequest,
+    casework::{LabelEntry, LabelRequest, ReviewRequest},
     drafts::DraftUpdate,
     packs::{Files, PackDeployment},
     versions::VersionReference,
 };
 use tollgate_client::{Credentials, ServerAddress, http::HttpClient};
-use tollgate_rules::{model::ReviewState, runtime::lists::EntryText};
-use tollgate_sys::clock;
+use tollgate_rules::{
+    model::ReviewState,
+    runtime::{labels::LabelValue, lists::EntryText},
+};
 
-const CHECKOUTS: &str = "shop/checkouts";
+pub(super) const CHECKOUTS: &str = "shop/checkouts";
 const ANALYSTS: [&str; 3] = ["amara", "jonas", "mei"];
 /// The reviews of this last part of the history remain open.
 const BACKLOG_US: i64 = 60 * HOUR_US;
@@ -42,12 +43,21 @@ const VERSIONS: [(&str, &[Edit]); 3] = [
 
 /// The response to a checkout, whose fields the pack defines.
 #[derive(Deserialize)]
-struct Decision {
-    action: String,
+pub(super) struct Decision {
+    pub(super) action: String,
+}
+
+impl Decision {
+    /// Returns whether a chargeback follows. A stopped checkout gets none, so its outcome remains unknown.
+    pub(super) fn leads_to_chargeback(&self, checkout: &Checkout) -> bool {
+        checkout.is_fraud && self.action == "ALLOW"
+    }
 }
 
 enum Step {
     Checkout(Checkout),
+    /// The chargeback of the checkout with this ID.
+    Chargeback(String),
     /// A request to a path under `/api/v1`.
     Post(&'static str, Json),
 }
@@ -105,16 +115,18 @@ impl<'a> Replay<'a> {
     }
 
     /// Runs the replay. Before each request, `advance` must set the server's clock to the given time, in
-    /// microseconds since the Unix epoch.
+    /// microseconds since the Unix epoch. Returns the IDs of the checkouts whose chargebacks are still to come.
     ///
     /// # Errors
     ///
     /// Stops at the first error of a request or of `advance`.
-    pub fn run(mut self, advance: &mut dyn FnMut(i64) -> Result<()>) -> Result<()> {
-        while let Some((at_us, step)) = self.steps.pop_first().filter(|(at_us, _)| *at_us < self.end_us) {
+    pub fn run(mut self, advance: &mut dyn FnMut(i64) -> Result<()>) -> Result<Vec<String>> {
+        while let Some(next) = self.steps.first_entry().filter(|next| *next.key() < self.end_us) {
+            let (at_us, step) = next.remove_entry();
             advance(at_us)?;
             match step {
                 Step::Checkout(checkout) => self.submit(at_us, &checkout)?,
+                Step::Chargeback(id) => charge_back(&self.client, vec![id])?,
                 Step::Post(path, body) => {
                     request(&self.client, "POST", path, &body)?;
                 }
@@ -129,7 +141,12 @@ impl<'a> Replay<'a> {
         let base = VersionReference::Number(VERSIONS.len() as u32);
         let draft = DraftUpdate { files, base, revision: None, author: Some(analyst(2)) };
         request(&self.client, "PUT", "packs/shop/drafts/default", &draft)?;
-        Ok(())
+
+        let pending = self.steps.into_values().filter_map(|step| match step {
+            Step::Chargeback(id) => Some(id),
+            Step::Checkout(_) | Step::Post(..) => None,
+        });
+        Ok(pending.collect())
     }
 
     /// Sends a checkout, and schedules the verdict or label that follows from its decision.
@@ -137,10 +154,6 @@ impl<'a> Replay<'a> {
         let decision: Decision =
             serde_json::from_slice(&request(&self.client, "POST", CHECKOUTS, checkout)?)?;
         let id = &checkout.checkout_id;
-        let label = |label| {
-            let body = to_value(label_request([id.clone()], label))?;
-            anyhow::Ok(Step::Post("packs/shop/policies/checkout/labels", body))
-        };
 
         let (delay_us, step) = match decision.action.as_str() {
             "REVIEW" if at_us < self.end_us - BACKLOG_US => {
@@ -160,8 +173,7 @@ impl<'a> Replay<'a> {
 
                 (HOUR_US..8 * HOUR_US, Step::Post("packs/shop/policies/checkout/reviews", body))
             }
-            "ALLOW" if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")?),
-            // A declined checkout cannot be charged back, so its outcome remains unknown.
+            _ if decision.leads_to_chargeback(checkout) => (DAY_US..6 * DAY_US, Step::Chargeback(id.clone())),
             _ => return Ok(()),
         };
 
@@ -185,21 +197,11 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Continues the history in real time.
-pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
-    let client = HttpClient::new(http, &Credentials::from_env()?)?;
-    let mut shop = Shop::new(clock::entropy());
-    loop {
-        // The user may have changed the pack's input fields, which must not stop the demo.
-        if let Err(error) = request(&client, "POST", CHECKOUTS, &shop.ordinary()) {
-            tracing::warn!("{error:#}");
-        }
-
-        let interval = Duration::from_micros(shop.interval_us(clock::wall_us()).unsigned_abs());
-        if !drive.wait_until(clock::now() + interval) {
-            return Ok(());
-        }
-    }
+/// Reports that the given checkouts were charged back.
+pub(super) fn charge_back(client: &HttpClient, ids: Vec<String>) -> Result<()> {
+    let entry = |id| LabelEntry(id, Some(LabelValue::Text("chargeback".to_string())), None, None);
+    let body = LabelRequest { column: None, labels: ids.into_iter().map(entry).collect(), delay: None };
+    request(client, "POST", "packs/shop/policies/checkout/labels", &body).map(drop)
 }
 
 fn analyst(index: usize) -> Author {
