@@ -100,8 +100,8 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
 
     analyst.edit(&[("50000", "39000")]);
     analyst.rules(&server, "diff ~/wallet", "spends.toml let.is_over_limit\n  - cents");
-    let changes = "PASS would be BLOCK: 2 decisions for 2 customers, amount 81000\n  \
-                   1 without a label, amount 40000\n  1 chargeback";
+    let changes = "PASS would be BLOCK: 2 decisions for 2 customers, amount 810.00\n  \
+                   1 without a label, amount 400.00\n  1 chargeback";
     analyst.rules(&server, "backtest ~/wallet", changes);
 
     analyst.rules(&server, "shadow ~/wallet --author ann", "running in shadow mode");

@@ -169,6 +169,9 @@ pub(crate) struct Scorecard {
     /// The timestamps of the first and last events.
     pub(crate) times_us: Option<(i64, i64)>,
     pub(crate) rules: FxHashMap<String, RuleMetrics>,
+    /// The reason templates by rule name.
+    reasons: FxHashMap<String, Option<String>>,
+    minor_units: Option<bool>,
     missed: Examples,
 }
 
@@ -194,6 +197,7 @@ impl Scorecard {
             self.control_group.add(sample);
         }
 
+        self.minor_units = sample.policy.event.money.map(|_| sample.policy.event.has_minor_units);
         let currency = sample.policy.event.currency_of(&sample.decision.event).unwrap_or_default();
         match self.outcomes.get_mut(&*currency) {
             Some(totals) => totals[outcome as usize].add(sample),
@@ -247,6 +251,7 @@ impl Scorecard {
     pub(crate) fn include(&mut self, policy: &Policy) {
         for rule in &policy.logic.rules {
             self.rules.entry(rule.name.clone()).or_default();
+            self.reasons.insert(rule.name.clone(), rule.reason_template.clone());
         }
     }
 
@@ -255,6 +260,7 @@ impl Scorecard {
             self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| RulePerformance {
                 metrics: rule.hits.metrics(self.all),
                 rule: name.clone(),
+                reason: self.reasons.get(name).cloned().flatten(),
                 frauds_alone: rule.unique_catches,
             });
 
@@ -287,6 +293,7 @@ impl Scorecard {
             }),
             declined: self.declined.metrics(self.all),
             outcomes: outcomes.filter(|totals| totals.decisions > 0).collect(),
+            minor_units: self.minor_units,
             reviews_a_day: (self.reviews as f64 / self.period_days() * 10.0).round() / 10.0,
             rules: rules.collect(),
             missed: self.missed.to_vec(),

@@ -118,6 +118,8 @@ pub struct PolicyPerformance {
     pub declined: DetectionMetrics,
     /// The totals by outcome and currency. The other amounts are meaningful only if there is one currency.
     pub outcomes: Vec<OutcomePerformance>,
+    /// Whether amounts are in the currency's minor unit, or null if there are no events with a money column.
+    pub minor_units: Option<bool>,
     /// The average number of reviews per day.
     pub reviews_a_day: f64,
     pub rules: Vec<RulePerformance>,
@@ -224,6 +226,9 @@ pub struct RulePerformance {
     #[serde(flatten)]
     pub metrics: DetectionMetrics,
     pub rule: String,
+    /// The rule's reason, with its placeholders. It is null if the rule has none, or is not in the version that
+    /// is active or being backtested.
+    pub reason: Option<String>,
     /// The number of fraudulent events that no other rule caught.
     pub frauds_alone: u64,
 }

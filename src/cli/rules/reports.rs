@@ -1,15 +1,18 @@
-//! Formats backtests and reports for the terminal.
+//! Formats backtests and reports for the terminal. The HTML report shares the tables and sentences.
 
-use super::api::{Column, cell, table};
-use crate::cli::{options, output::counted};
+use super::{
+    api::{Column, cell, table},
+    numbers::{Money, count_of, decimal, has_several_currencies, interval, percent},
+};
+use crate::cli::{options, output::grouped};
 use anyhow::{Context, Result};
 use clap::Args;
-use std::{fs, num::NonZeroUsize, path::PathBuf};
+use std::{cmp::Reverse, fs, num::NonZeroUsize, path::PathBuf};
 use tollgate_analysis::{
     RankingOptions,
     ranking::{ScorePerformance, ThresholdMetrics},
     results::{
-        ActionChange, BacktestResult, ControlGroupTotals, DetectionMetrics, ExampleEvent, PackReport,
+        BacktestResult, ControlGroupTotals, DetectionMetrics, ExampleEvent, LabelTotal, PackReport,
         PolicyPerformance, PolicyReport, ReviewQueueStats, RulesetComparison, UnknownEvents,
     },
 };
@@ -39,60 +42,60 @@ impl ReportOptions {
     }
 }
 
-pub(super) const THRESHOLD_COLUMNS: [Column<ThresholdMetrics>; 11] = [
-    (">threshold", |row| cell(&row.threshold)),
-    (">flagged", |row| cell(&row.flagged)),
-    (">reviews/day", |row| cell(&row.flagged_per_day)),
-    (">frauds", |row| cell(&row.accuracy.frauds)),
-    (">unknown", |row| nonzero(row.accuracy.unknown)),
-    (">precision", |row| cell(&row.accuracy.precision)),
-    (">95% CI", |row| interval(row.accuracy.precision_interval)),
-    (">recall", |row| cell(&row.accuracy.recall)),
-    (">fraud amount", |row| cell(&row.fraud_money)),
-    (">missed amount", |row| cell(&row.missed_money)),
-    (">genuine amount", |row| cell(&row.genuine_money)),
-];
+/// The heading of a column with the confidence intervals of the preceding column.
+pub(super) const INTERVAL: &str = ">95% CI";
+
+pub(super) type ThresholdRow<'a> = (&'a ThresholdMetrics, Money<'a>);
+
+pub(super) fn threshold_rows<'a>(score: &'a ScorePerformance, money: Money<'a>) -> Vec<ThresholdRow<'a>> {
+    score.thresholds.iter().map(|row| (row, money)).collect()
+}
+
+pub(super) fn threshold_columns<'a>() -> [Column<ThresholdRow<'a>>; 11] {
+    [
+        (">threshold", |(row, _)| row.threshold.to_string()),
+        (">flagged", |(row, _)| grouped(row.flagged)),
+        (">flagged/day", |(row, _)| decimal(row.flagged_per_day, 1)),
+        (">frauds", |(row, _)| grouped(row.accuracy.frauds)),
+        (">unknown", |(row, _)| nonzero(row.accuracy.unknown)),
+        (">precision", |(row, _)| row.accuracy.precision.map(percent).unwrap_or_default()),
+        (INTERVAL, |(row, _)| row.accuracy.precision_interval.map(interval).unwrap_or_default()),
+        (">recall", |(row, _)| row.accuracy.recall.map(percent).unwrap_or_default()),
+        (">fraud amount", |(row, money)| money.amount(row.fraud_money)),
+        (">missed amount", |(row, money)| money.amount(row.missed_money)),
+        (">genuine amount", |(row, money)| money.amount(row.genuine_money)),
+    ]
+}
 
 /// The performance of one rule, or of all rules combined.
 pub(super) struct RuleRow<'a> {
-    name: &'a str,
-    metrics: &'a DetectionMetrics,
-    unique_catches: Option<u64>,
+    pub(super) name: &'a str,
+    pub(super) reason: Option<&'a str>,
+    pub(super) metrics: &'a DetectionMetrics,
+    /// The number of frauds that only this rule caught, or `None` in a row of totals.
+    pub(super) unique_catches: Option<u64>,
+    money: Money<'a>,
 }
 
-pub(super) fn rule_columns<'a>() -> [Column<RuleRow<'a>>; 12] {
+pub(super) fn rule_columns<'a>() -> [Column<RuleRow<'a>>; 11] {
     [
         ("rule", |row| cell(&row.name)),
-        (">hits", |row| cell(&row.metrics.hits)),
-        (">amount", |row| cell(&row.metrics.money)),
-        (">frauds", |row| cell(&row.metrics.accuracy.frauds)),
+        (">hits", |row| grouped(row.metrics.hits)),
+        (">frauds", |row| grouped(row.metrics.accuracy.frauds)),
         (">unknown", |row| nonzero(row.metrics.accuracy.unknown)),
-        (">fraud amount", |row| cell(&row.metrics.fraud_money)),
-        (">unique catches", |row| cell(&row.unique_catches)),
-        (">frauds missed", |row| cell(&row.metrics.frauds_missed)),
-        (">precision", |row| cell(&row.metrics.accuracy.precision)),
-        (">95% CI", |row| interval(row.metrics.accuracy.precision_interval)),
-        (">recall", |row| cell(&row.metrics.accuracy.recall)),
-        (">95% CI", |row| interval(row.metrics.accuracy.recall_interval)),
+        (">precision", |row| row.metrics.accuracy.precision.map(percent).unwrap_or_default()),
+        (INTERVAL, |row| row.metrics.accuracy.precision_interval.map(interval).unwrap_or_default()),
+        (">recall", |row| row.metrics.accuracy.recall.map(percent).unwrap_or_default()),
+        (INTERVAL, |row| row.metrics.accuracy.recall_interval.map(interval).unwrap_or_default()),
+        (">unique catches", |row| row.unique_catches.map(grouped).unwrap_or_default()),
+        (">amount", |row| row.money.total(&row.metrics.money)),
+        (">fraud amount", |row| row.money.total(&row.metrics.fraud_money)),
     ]
 }
 
 /// Formats a count so that a column of zeros is left out.
-fn nonzero(count: u64) -> String {
-    if count == 0 { String::new() } else { count.to_string() }
-}
-
-fn interval(interval: Option<[f64; 2]>) -> String {
-    interval.map(|[low, high]| format!("{low:.2}-{high:.2}")).unwrap_or_default()
-}
-
-/// Formats a proportion with its confidence interval.
-pub(super) fn estimate(value: Option<f64>, bounds: Option<[f64; 2]>) -> String {
-    match (value, bounds) {
-        (None, _) => "n/a".to_string(),
-        (Some(value), None) => format!("{value:.3}"),
-        (Some(value), bounds) => format!("{value:.3} ({})", interval(bounds)),
-    }
+pub(super) fn nonzero(count: u64) -> String {
+    if count == 0 { String::new() } else { grouped(count) }
 }
 
 pub(super) fn indented(text: &str) -> String {
@@ -102,7 +105,8 @@ pub(super) fn indented(text: &str) -> String {
 pub(super) fn backtest(result: &BacktestResult) -> String {
     let sections = result.policies.iter().map(|policy| {
         let comparison = comparison(&policy.comparison, policy.review_capacity);
-        format!("{}.{}: {comparison}{}\n", result.pack, policy.policy, scores(&policy.scores))
+        let scores = scores(&policy.scores, Money::of(&policy.comparison.after));
+        format!("{}.{}: {comparison}{scores}\n", result.pack, policy.policy)
     });
     sections.collect()
 }
@@ -118,9 +122,9 @@ pub(super) fn verification(result: &BacktestResult) -> String {
             "{}.{}: {}, {} differ in their action, score, rules or reasons\n{cause}{}\n",
             result.pack,
             policy.policy,
-            counted(policy.comparison.before.decisions, "decision"),
-            policy.differing,
-            changes(&policy.comparison.changes)
+            count_of(policy.comparison.before.decisions, "decision"),
+            grouped(policy.differing),
+            changes(&policy.comparison)
         )
     });
 
@@ -136,6 +140,7 @@ fn policy_report(policy: &PolicyReport) -> String {
     let imported = match policy.imported {
         0 => String::new(),
         count => {
+            let count = grouped(count);
             format!("imported events (not counted): {count}; evaluate them with `tollgate rules backtest`\n")
         }
     };
@@ -153,7 +158,7 @@ fn policy_report(policy: &PolicyReport) -> String {
     if !policy.later_rules.is_empty() {
         text += &format!("asynchronous rules (not counted): {}\n", cell(&policy.later_rules));
     }
-    text += &scores(&policy.scores);
+    text += &scores(&policy.scores, Money::of(all));
 
     if policy.versions.len() > 1 {
         for version in &policy.versions {
@@ -166,15 +171,16 @@ fn policy_report(policy: &PolicyReport) -> String {
     }
 
     if let Some(ReviewQueueStats { open, claimed, closed, reviewers, .. }) = &policy.reviews {
-        text += &format!("\nreviews: {open} open, {claimed} claimed, {closed} closed\n");
+        let [open, claimed, total_closed] = [*open, *claimed, *closed].map(grouped);
+        text += &format!("\nreviews: {open} open, {claimed} claimed, {total_closed} closed\n");
         if *closed != 0 {
             text += &table(
                 reviewers,
                 &[
                     ("reviewer", |stats| cell(&stats.reviewer)),
-                    (">closed", |stats| cell(&stats.closed)),
-                    (">frauds", |stats| cell(&stats.frauds)),
-                    (">overturned", |stats| cell(&stats.overturned)),
+                    (">closed", |stats| grouped(stats.closed)),
+                    (">frauds", |stats| grouped(stats.frauds)),
+                    (">overturned", |stats| grouped(stats.overturned)),
                     (">median seconds", |stats| cell(&stats.median_seconds)),
                 ],
             );
@@ -183,13 +189,14 @@ fn policy_report(policy: &PolicyReport) -> String {
     text
 }
 
-fn scores(scores: &[ScorePerformance]) -> String {
+fn scores(scores: &[ScorePerformance], money: Money<'_>) -> String {
     let sections = scores.iter().map(|score| {
         let metrics = match score.frauds {
             0 => "no event is labeled as fraud, so accuracy cannot be measured".to_string(),
             _ => score_metrics(score).map(|(name, value)| format!("{name} {value}")).join(", "),
         };
-        format!("\n{}\n{metrics}\n{}", score_title(score), table(&score.thresholds, &THRESHOLD_COLUMNS))
+        let thresholds = table(&threshold_rows(score, money), &threshold_columns());
+        format!("\n{}\n{metrics}\n{thresholds}", score_title(score))
     });
 
     sections.collect()
@@ -204,83 +211,97 @@ pub(super) fn score_title(score: &ScorePerformance) -> String {
 
     let unscored = match score.unscored {
         0 => String::new(),
-        count => format!(", {count} without a score"),
+        count => format!(", {} without a score", grouped(count)),
     };
 
     format!(
         "Ranking by {name}: {}, {}{unscored}",
-        counted(score.events, "event"),
-        counted(score.frauds, "fraud")
+        count_of(score.events, "event"),
+        count_of(score.frauds, "fraud")
     )
 }
 
 /// Returns the name and value of each headline metric.
 pub(super) fn score_metrics(score: &ScorePerformance) -> [(String, String); 4] {
-    let text = |value| estimate(value, None);
+    let text = |value: Option<f64>| value.map_or("n/a".to_string(), |value| decimal(value, 3));
+    let bounds = score.average_precision_interval.map(|[low, high]| format!(" ({low:.2}–{high:.2})"));
     [
-        (
-            "average precision".to_string(),
-            estimate(score.average_precision, score.average_precision_interval),
-        ),
+        ("average precision".to_string(), text(score.average_precision) + &bounds.unwrap_or_default()),
         ("ROC AUC".to_string(), text(score.roc_auc)),
-        (format!("daily precision@{}", score.k), text(Some(score.precision_at_k))),
-        (format!("daily entity precision@{}", score.k), text(Some(score.entity_precision_at_k))),
+        (format!("daily precision@{}", score.k), percent(score.precision_at_k)),
+        (format!("daily entity precision@{}", score.k), percent(score.entity_precision_at_k)),
     ]
 }
 
-pub(super) fn period_summary(performance: &PolicyPerformance) -> String {
-    let PolicyPerformance { from: Some(from), to: Some(to), decisions, frauds, .. } = performance else {
-        return "no decisions\n".to_string();
-    };
-
-    let decisions = counted(decisions, "decision");
-    format!(
-        "{decisions} from {from:.19} to {to:.19}, {frauds} known to be fraud\n{}",
-        uncertainty(performance)
-    )
+/// Returns the times of the first and last events, if there are any.
+pub(super) fn period(performance: &PolicyPerformance) -> Option<String> {
+    let [from, to] = [performance.from.as_ref()?, performance.to.as_ref()?];
+    Some(format!("from {from:.16} to {to:.16}").replace('T', " ") + " UTC")
 }
 
-/// Describes the events whose outcome is unknown, and the control group that stands in for some of them.
-fn uncertainty(performance: &PolicyPerformance) -> String {
-    let UnknownEvents { stopped, in_review, recent } = performance.unknown;
-    let reasons = [(stopped, "declined"), (in_review, "awaiting review"), (recent, "too recent for a label")];
-    let reasons = reasons.iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}"));
+fn period_summary(performance: &PolicyPerformance) -> String {
+    let Some(period) = period(performance) else { return "no decisions\n".to_string() };
+    let decisions = count_of(performance.decisions, "decision");
+    let mut text = format!("{decisions} {period}, {} known to be fraud\n", grouped(performance.frauds));
 
-    let mut text = match stopped + in_review + recent {
-        0 => String::new(),
-        count => format!(
-            "{count} with an unknown outcome, which precision and recall ignore: {}\n",
-            Vec::from_iter(reasons).join(", ")
-        ),
-    };
-    if let Some(ControlGroupTotals { decisions, frauds, fraud_money, .. }) = &performance.control_group {
+    let (unknown, causes) = unknown_outcomes(performance);
+    if unknown > 0 {
         text += &format!(
-            "control group: {} let through and weighted, {frauds} known to be fraud, amount {}\n",
-            counted(decisions, "decline"),
-            cell(fraud_money)
+            "{} with an unknown outcome, which precision and recall ignore: {causes}\n",
+            grouped(unknown)
         );
+    }
+    if let Some(totals) = control_group(performance) {
+        text += &format!("control group: {totals}\n");
+    }
+    if has_several_currencies(performance) {
+        text += "amounts are not added up, because the events have several currencies\n";
     }
 
     text
 }
 
-/// Returns a row for each rule, the totals, and the totals of `baseline` if it has decisions.
+/// Returns the number of events whose outcome is unknown, and a list of the causes.
+pub(super) fn unknown_outcomes(performance: &PolicyPerformance) -> (u64, String) {
+    let UnknownEvents { stopped, in_review, recent } = performance.unknown;
+    let causes = [(stopped, "declined"), (in_review, "awaiting review"), (recent, "too recent for a label")];
+    let causes = causes.iter().filter(|(count, _)| *count > 0);
+    let causes = Vec::from_iter(causes.map(|(count, cause)| format!("{} {cause}", grouped(*count))));
+    (stopped + in_review + recent, causes.join(", "))
+}
+
+/// Describes the control group, if it let any decline through.
+pub(super) fn control_group(performance: &PolicyPerformance) -> Option<String> {
+    let ControlGroupTotals { decisions, frauds, fraud_money, .. } = performance.control_group.as_ref()?;
+    Some(format!(
+        "{} let through and weighted, {} known to be fraud{}",
+        count_of(*decisions, "decline"),
+        grouped(*frauds),
+        Money::of(performance).clause(fraud_money)
+    ))
+}
+
+/// Returns a row for each rule, with the most frauds first. The totals follow, and then those of `baseline` if
+/// it has decisions.
 pub(super) fn rule_rows<'a>(
     performance: &'a PolicyPerformance,
     baseline: Option<&'a PolicyPerformance>,
 ) -> Vec<RuleRow<'a>> {
-    let mut rows = Vec::new();
-    for rule in &performance.rules {
-        rows.push(RuleRow {
-            name: &rule.rule,
-            metrics: &rule.metrics,
-            unique_catches: Some(rule.frauds_alone),
-        });
-    }
+    let money = Money::of(performance);
+    let mut rows = Vec::from_iter(performance.rules.iter().map(|rule| RuleRow {
+        name: &rule.rule,
+        reason: rule.reason.as_deref(),
+        metrics: &rule.metrics,
+        unique_catches: Some(rule.frauds_alone),
+        money,
+    }));
+    rows.sort_by_key(|row| Reverse((row.metrics.accuracy.frauds, row.metrics.hits)));
 
-    rows.push(RuleRow { name: "(not accepted)", metrics: &performance.declined, unique_catches: None });
+    let totals =
+        |name, reason, metrics| RuleRow { name, reason: Some(reason), metrics, unique_catches: None, money };
+    rows.push(totals("(all flagged)", "All flagged events", &performance.declined));
     if let Some(baseline) = baseline.filter(|baseline| baseline.decisions > 0) {
-        rows.push(RuleRow { name: "(baseline)", metrics: &baseline.declined, unique_catches: None });
+        rows.push(totals("(baseline)", "Baseline: the events that were really flagged", &baseline.declined));
     }
     rows
 }
@@ -291,7 +312,7 @@ fn scorecard(performance: &PolicyPerformance) -> String {
 
 fn comparison(comparison: &RulesetComparison, capacity: Option<u32>) -> String {
     let RulesetComparison { before, after, .. } = comparison;
-    let mut text = period_summary(after) + &changes(&comparison.changes);
+    let mut text = period_summary(after) + &changes(comparison);
     if after.decisions == 0 {
         return text;
     }
@@ -302,9 +323,9 @@ fn comparison(comparison: &RulesetComparison, capacity: Option<u32>) -> String {
     }
     text += &table(&rule_rows(after, Some(before)), &rule_columns());
 
-    text += &format!("reviews per day: {:.1}", after.reviews_a_day);
+    text += &format!("reviews per day: {}", decimal(after.reviews_a_day, 1));
     if has_baseline {
-        text += &format!(" instead of {:.1}", before.reviews_a_day);
+        text += &format!(" instead of {}", decimal(before.reviews_a_day, 1));
     }
     text + "\n" + &capacity_warning(after, capacity)
 }
@@ -313,27 +334,28 @@ pub(super) fn capacity_warning(performance: &PolicyPerformance, capacity: Option
     let reviews = performance.reviews_a_day;
     match capacity {
         Some(capacity) if reviews > f64::from(capacity) => {
-            format!("{reviews:.1} reviews per day exceed the review capacity of {capacity}\n")
+            let capacity = grouped(capacity.into());
+            format!("{} reviews per day exceed the review capacity of {capacity}\n", decimal(reviews, 1))
         }
         _ => String::new(),
     }
 }
 
-pub(super) fn changes(changes: &[ActionChange]) -> String {
+fn changes(comparison: &RulesetComparison) -> String {
+    let money = Money::of(&comparison.after);
     let mut text = String::new();
-    for change in changes {
+    for change in &comparison.changes {
         text += &format!(
-            "{} would be {}: {} for {}, amount {}\n",
+            "{} would be {}: {} for {}{}\n",
             cell(&change.from),
             cell(&change.to),
-            counted(change.decisions, "decision"),
-            counted(change.entities, "customer"),
-            cell(&change.money)
+            count_of(change.decisions, "decision"),
+            count_of(change.entities as u64, "customer"),
+            money.clause(&change.money)
         );
 
         for total in &change.labels {
-            let label = total.label.as_ref().map_or("without a label".to_string(), cell);
-            text += &format!("  {} {label}, amount {}\n", total.decisions, cell(&total.money));
+            text += &format!("  {}{}\n", label_count(total), money.clause(&total.money));
         }
         text += &format!("  {}\n", examples(&change.examples));
     }
@@ -341,7 +363,12 @@ pub(super) fn changes(changes: &[ActionChange]) -> String {
     text
 }
 
-fn examples(examples: &[ExampleEvent]) -> String {
+pub(super) fn label_count(total: &LabelTotal) -> String {
+    let label = total.label.as_ref().map_or("without a label".to_string(), cell);
+    format!("{} {label}", grouped(total.decisions))
+}
+
+pub(super) fn examples(examples: &[ExampleEvent]) -> String {
     let formatted =
         examples.iter().map(|example| format!("{} ({})", cell(&example.id), cell(&example.about)));
     format!("for example {}", formatted.collect::<Vec<_>>().join(", "))

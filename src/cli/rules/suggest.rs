@@ -3,8 +3,9 @@
 use super::{
     api::cell,
     exit_code,
+    numbers::estimate,
     replay::Replay,
-    reports::{estimate, indented},
+    reports::indented,
 };
 use crate::cli::output::{counted, grouped, print_warning};
 use anyhow::{Context, Result, ensure};

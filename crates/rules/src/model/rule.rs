@@ -16,6 +16,8 @@ pub struct Rule {
     pub advice: Option<String>,
     pub condition: ExpressionId,
     pub reason: Option<ExpressionId>,
+    /// The source text of the reason, with its placeholders.
+    pub reason_template: Option<String>,
     pub customer: Option<ExpressionId>,
     pub severity: Option<ExpressionId>,
     /// The index of its scoring group.
