@@ -58,16 +58,16 @@ function Examples({ pack, id, policy, rule }) {
   const path = packPath(pack, "backtests", id, "changes");
   const query = useQuery(() => get(path, { policy, rule, limit: EXAMPLES_SHOWN }), [path, rule]);
 
+  const amount = (row) => policyMoney(row.amount, `${pack}.${policy}`, row.currency);
   // The link opens another tab, because leaving the form would discard the rule.
-  const event = (row) => html`<div>
+  const event = (row) => html`<div class="row">
       <a href=${decisionUrl(row.id)} target="_blank">${row.event_id ?? shortId(row.id)}</a>
+      ${row.amount !== null && html`<span>${amount(row)}</span>`}
+      ${row.label && html`<${Badge} tone=${row.fraud ? "danger" : "neutral"}>${row.label}<//>`}
     </div>
-    ${row.amount !== null && `${policyMoney(row.amount, `${pack}.${policy}`, row.currency)} `}
-    ${row.label && html`<${Badge} tone=${row.fraud ? "danger" : "neutral"}>${row.label}<//>`}`;
-  const columns = [
-    { header: "Event", rowHeader: true, cell: event },
-    { header: "Action", cell: Transition },
-  ];
+    <${Transition} ...${row} />`;
+  // The panel is too narrow for a second column.
+  const columns = [{ header: "Event and change of action", rowHeader: true, cell: event }];
 
   const content = ({ changes, next_cursor: hasMore }) => {
     // The filter also selects the events that only the active version of the rule matches.
