@@ -226,8 +226,8 @@ pub struct RulePerformance {
     #[serde(flatten)]
     pub metrics: DetectionMetrics,
     pub rule: String,
-    /// The rule's reason, with its placeholders. It is null if the rule has none, or is not in the version that
-    /// is active or being backtested.
+    /// The rule's reason, with its placeholders. It is null if the rule has none, or is not in the version
+    /// that is active or being backtested.
     pub reason: Option<String>,
     /// The number of fraudulent events that no other rule caught.
     pub frauds_alone: u64,

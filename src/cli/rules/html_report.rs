@@ -334,7 +334,7 @@ fn axis_percent(fraction: &f64) -> String {
     format!("{:.0}%", fraction * 100.0)
 }
 
-/// Draws a line through points whose x starts at 0 and whose y is a fraction. The style sheet sets the colors.
+/// Draws a line through points whose x starts at 0 and whose y is a fraction. CSS sets the colors.
 fn plot(
     title: &str,
     [x, y]: [&str; 2],

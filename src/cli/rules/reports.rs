@@ -281,8 +281,8 @@ pub(super) fn control_group(performance: &PolicyPerformance) -> Option<String> {
     ))
 }
 
-/// Returns a row for each rule, with the most frauds first. The totals follow, and then those of `baseline` if
-/// it has decisions.
+/// Returns a row for each rule, with the most frauds first. The totals follow, and then those of `baseline`
+/// if it has decisions.
 pub(super) fn rule_rows<'a>(
     performance: &'a PolicyPerformance,
     baseline: Option<&'a PolicyPerformance>,

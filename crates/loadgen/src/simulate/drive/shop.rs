@@ -115,7 +115,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Runs the replay. Before each request, `advance` must set the server's clock to the given time, in
-    /// microseconds since the Unix epoch. Returns the IDs of the checkouts whose chargebacks are still to come.
+    /// microseconds since the Unix epoch. Returns the IDs of the checkouts whose chargebacks are pending.
     ///
     /// # Errors
     ///
