@@ -216,7 +216,8 @@ const checks = {
       const hits = (counts) => Object.entries(counts).map(([rule, count]) => row(0, count, { rule }));
       const rules = ruleStats({
         buckets,
-        rows: [row(0, 1000)],
+        // No rule evaluated the imported events, although they have an action.
+        rows: [row(0, 1000), row(0, 9000, { outcome: "accept", imported: 9000 })],
         previous: [row(0, 10_000)],
         rules: hits({ steady: 110, rising: 40 }),
         previousRules: hits({ steady: 1000, rising: 100, stopped: 500 }),

@@ -47,8 +47,8 @@ pub trait Source {
 pub struct PackOptions {
     /// The column with a unique event ID.
     pub id: Option<String>,
-    /// The column with the event time, or several, such as `Date + Time`. Without one, the order of the rows is
-    /// used.
+    /// The column with the event time, or several, such as `Date + Time`. Without one, the order of the rows
+    /// is used.
     pub time: Option<String>,
     /// The format of the timestamps, such as `%m/%d/%Y %H:%M`.
     pub time_format: Option<String>,
