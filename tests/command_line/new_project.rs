@@ -1,13 +1,23 @@
 //! Tests that `tollgate new` generates a valid Cargo project that depends only on Tollgate, builds without
 //! warnings, passes its own test and can be deployed to a cluster without an outage.
 
-use crate::support::{Settings, cluster::Cluster, line::succeed, programs::run};
+use crate::support::{
+    Settings,
+    cluster::{self, Cluster},
+    line::succeed,
+    programs::run,
+    wait,
+};
 use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
 use tollgate_schema::value::Value;
+
+const SOURCE: &str = include_str!("../../examples/own_procedure.rs");
+const CODE: &str = "code    VARCHAR(20) NOT NULL,";
+const BALANCE: &str = "balance DECIMAL     NOT NULL,";
 
 /// Running `cargo test` in the new project would rebuild Tollgate, which takes minutes. Instead, this test
 /// reads the Cargo metadata and invokes rustc against the library that is already built.
@@ -47,24 +57,12 @@ fn generated_project_builds_and_passes_its_test() {
 #[test]
 #[ignore = "builds three servers; run by `cargo xtask nightly`"]
 fn project_is_rolled_out_and_back_on_three_nodes() {
-    const CODE: &str = "code    VARCHAR(20) NOT NULL,";
-    const BALANCE: &str = "balance DECIMAL     NOT NULL,";
-
     let project = tempfile::tempdir().unwrap();
-    let build = |name: &str, text: &str| {
-        let source = project.path().join(name).with_extension("rs");
-        let program = source.with_extension("");
-        fs::write(&source, text).unwrap();
-
-        let arguments = ["--edition=2024", "-Cstrip=debuginfo", "-o"];
-        run(rustc(project.path()).args(arguments).arg(&program).arg(source));
-        program
-    };
+    let build = |name: &str, text: &str| build_server(project.path(), name, text);
 
     // The second build moves the balance within the row, and deducts twice the amount.
-    let text = include_str!("../../examples/own_procedure.rs");
-    let first = build("first", text);
-    let extended = text.replace(BALANCE, &format!("uses BIGINT DEFAULT 0 NOT NULL, {BALANCE}"));
+    let first = build("first", SOURCE);
+    let extended = SOURCE.replace(BALANCE, &format!("uses BIGINT DEFAULT 0 NOT NULL, {BALANCE}"));
     let second = build("second", &extended.replace("balance - amount", "balance - amount - amount"));
 
     // The third needs another row layout, and cannot get it without changing the column order.
@@ -99,6 +97,64 @@ fn project_is_rolled_out_and_back_on_three_nodes() {
     follower.spawn();
     assert!(!follower.wait_for_exit().success());
     assert!(follower.log().contains("the column order of VOUCHERS changed"), "{}", follower.log());
+}
+
+#[test]
+#[ignore = "builds two servers; run by `cargo xtask nightly`"]
+fn earlier_binary_leads_after_a_breaking_change_without_its_procedures() {
+    const ALLOW_BREAKING_CHANGES: &str = "export TOLLGATE_ALLOW_BREAKING_CHANGES=true";
+
+    // The second build reorders the columns.
+    let project = tempfile::tempdir().unwrap();
+    let first = SOURCE.replace(BALANCE, &format!("uses BIGINT NOT NULL, {BALANCE}"));
+    let first = build_server(project.path(), "first", &first);
+    let second = SOURCE.replace(BALANCE, &format!("{BALANCE} uses BIGINT NOT NULL,"));
+    let second = build_server(project.path(), "second", &second);
+
+    // The confirmation must not let an earlier binary reverse the change.
+    let settings = Settings { program: first, shell: ALLOW_BREAKING_CHANGES, ..Settings::default() };
+    let mut cluster = Cluster::start(&settings);
+    let redeem = ["A".into(), Value::BigInt(1)];
+    succeed(
+        &mut cluster.nodes[0].connect(),
+        "VOUCHERS.insert",
+        &["A".into(), Value::BigInt(7), Value::BigInt(10)],
+    );
+
+    let upgraded = (cluster.leader() + 1) % 3;
+    cluster.nodes[upgraded].stop();
+    cluster.nodes[upgraded].program = second;
+    cluster.nodes[upgraded].restart();
+    cluster.leader();
+    cluster::transfer(&cluster.nodes[upgraded], &upgraded.to_string());
+    succeed(&mut cluster.nodes[upgraded].connect(), "Redeem", &redeem);
+
+    cluster.nodes[upgraded].kill();
+    cluster.wait_for_successor(upgraded);
+    let earlier = &cluster.nodes[(upgraded + 1) % 3];
+    succeed(&mut earlier.connect(), "@AdHoc", &["UPDATE vouchers SET balance = balance + 100".into()]);
+
+    let refusal = earlier.connect().call("Redeem", &redeem).unwrap().status_text;
+    assert!(refusal.starts_with("not applied: procedure Redeem is unavailable"), "{refusal}");
+    let status = || format!("{:?}", cluster::report(earlier));
+    wait::until_true(|| status().contains("another definition of table VOUCHERS")).expect("a warning");
+
+    cluster.nodes[upgraded].restart();
+    cluster.leader();
+    cluster::transfer(&cluster.nodes[upgraded], &upgraded.to_string());
+    let left = succeed(&mut cluster.nodes[upgraded].connect(), "Redeem", &redeem).unwrap();
+    assert_eq!(left.to_string().parse(), Ok(108.0));
+}
+
+/// Compiles a server from the source `text`, and returns the path of its binary.
+fn build_server(directory: &Path, name: &str, text: &str) -> PathBuf {
+    let source = directory.join(name).with_extension("rs");
+    let program = source.with_extension("");
+    fs::write(&source, text).unwrap();
+
+    let arguments = ["--edition=2024", "-Cstrip=debuginfo", "-o"];
+    run(rustc(directory).args(arguments).arg(&program).arg(source));
+    program
 }
 
 /// Returns a compiler command that links against the Tollgate library of this test run.

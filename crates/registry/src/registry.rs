@@ -106,6 +106,8 @@ pub struct RegisteredProcedure {
     callee_rules: Option<Vec<String>>,
     /// The audit log's description of the personal data that a call reads, if it reads any.
     pub personal_reads: Option<Box<str>>,
+    /// Why compiled code must not run on this registry's catalog, if its tables have other definitions there.
+    pub mismatch: Option<Box<str>>,
     origin: Origin,
     /// A nonzero number that is unique across all registries, so it also identifies the entry's catalog.
     pub serial: u64,
@@ -540,6 +542,7 @@ impl Registry {
         }
 
         let personal_reads = (!reads.is_empty()).then(|| format!("{reads} in {}", procedure.name).into());
+        let mismatch = self.describe_mismatch(&procedure, origin);
         let tables = tables.into();
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
 
@@ -552,9 +555,37 @@ impl Registry {
             callees,
             callee_rules,
             personal_reads,
+            mismatch,
             origin,
             serial,
         });
+    }
+
+    /// Returns the error for calls to a compiled procedure whose tables do not match the catalog.
+    fn describe_mismatch(&self, procedure: &Procedure, origin: Origin) -> Option<Box<str>> {
+        // System procedures also run on an empty catalog, in order to create their tables.
+        let Origin::Schema(schema @ 1..) = origin else { return None };
+        let (table, _) = self.mismatched_table(schema, &self.catalog)?;
+
+        let message = format!(
+            "procedure {} is unavailable because the leader's binary was compiled for another definition of \
+             table {table}; finish the rollout, or transfer leadership to a node with a matching binary",
+            procedure.name
+        );
+        Some(message.into())
+    }
+
+    /// Returns the first table of a schema that its compiled code cannot use in `catalog`, with the reason.
+    fn mismatched_table(&self, schema: usize, catalog: &Catalog) -> Option<(&str, String)> {
+        self.schemas[schema].tables.iter().find_map(|table| {
+            let declared = self.declared.find(table).map(|id| self.declared.table(id));
+            let declared = declared.expect("a schema's tables are declared");
+            let stored = catalog.find(table).map(|id| catalog.table(id));
+
+            let difference = compiled::difference(declared, stored);
+            let reason = difference.or_else(|| compiled::missing_index(declared, stored?))?;
+            Some((table.as_str(), reason))
+        })
     }
 
     /// Returns the personal data that a client reads by calling `procedure`.
@@ -806,29 +837,31 @@ impl Registry {
             return Err(RegistryError::TooManyProcedures);
         }
 
-        for (schema, Schema { tables, .. }) in self.schemas.iter().enumerate() {
-            let written_for = |registered: &&RegisteredProcedure| registered.origin == Origin::Schema(schema);
-            let procedures = self.procedures.iter().filter(written_for);
-            let procedures: Vec<&str> =
-                procedures.map(|registered| registered.procedure.name.as_str()).take(3).collect();
-            if procedures.is_empty() {
-                continue;
-            }
-
-            for table in tables {
-                let declared = self.declared.find(table).map(|id| self.declared.table(id));
-                let declared = declared.expect("a schema's tables are declared");
-                let stored = catalog.find(table).map(|id| catalog.table(id));
-                let difference = compiled::difference(declared, stored);
-                if let Some(reason) = difference.or_else(|| compiled::missing_index(declared, stored?)) {
-                    let procedures =
-                        if schema == 0 { "the server".to_string() } else { procedures.join(", ") };
-                    return Err(RegistryError::Needed { procedures, table: table.clone(), reason });
-                }
-            }
+        for schema in 0..self.schemas.len() {
+            self.check_schema(schema, catalog)?;
         }
 
         self.check_packs(catalog)
+    }
+
+    /// Checks that the system procedures can run on this registry's catalog.
+    pub fn check_system_tables(&self) -> Result<(), RegistryError> {
+        self.check_schema(0, &self.catalog)
+    }
+
+    fn check_schema(&self, schema: usize, catalog: &Catalog) -> Result<(), RegistryError> {
+        let written_for = |registered: &&RegisteredProcedure| registered.origin == Origin::Schema(schema);
+        let procedures = self.procedures.iter().filter(written_for);
+        let procedures: Vec<&str> =
+            procedures.map(|registered| registered.procedure.name.as_str()).take(3).collect();
+
+        match self.mismatched_table(schema, catalog) {
+            Some((table, reason)) if !procedures.is_empty() => {
+                let procedures = if schema == 0 { "the server".to_string() } else { procedures.join(", ") };
+                Err(RegistryError::Needed { procedures, table: table.to_string(), reason })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_packs(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {

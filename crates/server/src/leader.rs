@@ -64,8 +64,8 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
     let change = SchemaChange::by_schemas(&registry, store, timestamp_us, clock::wall_us())
         .context(INCOMPATIBLE_SCHEMAS)?;
 
-    // As the leader, this node would have to exit: its procedures need a change that it must refuse. After a
-    // rolling restart, so would every other node.
+    // As the leader, this node could not run its procedures: they need a change that it must refuse. After a
+    // rolling restart, neither could any other node.
     let stored = CompiledCatalog::from(store.catalog().clone());
     if let Some(change) = &change
         && !core.config.allow_breaking_changes
@@ -157,22 +157,7 @@ impl LeaderTasks {
         let core = &self.core;
         self.wait_for_partitions().await?;
 
-        let timestamp_us = schemas_timestamp_us(core);
-        self.had_older_files.store(timestamp_us.is_none(), Relaxed);
-
-        let apply = |given_us| {
-            core.schema_changes.apply_startup_schemas(given_us, core.config.allow_breaking_changes)
-        };
-        let applied = apply(timestamp_us).await;
-        if let Ok(before) = &applied {
-            self.security.record_file_changes(before);
-        }
-        let outcome = applied.map(drop).context(INCOMPATIBLE_SCHEMAS);
-        if !self.tolerate(leader_epoch, "the schema was not changed", outcome)? {
-            let before = apply(None).await.context(INCOMPATIBLE_SCHEMAS)?;
-            self.security.record_file_changes(&before);
-        }
-
+        self.apply_schemas(leader_epoch).await?;
         token_key::activate(core).await?;
 
         // Schema files can also break stored procedures that they do not declare. The others remain usable.
@@ -198,6 +183,33 @@ impl LeaderTasks {
             self.start_exports(),
         )?;
         Ok(())
+    }
+
+    /// Applies this node's schemas. If that fails, a cluster leader continues with the stored schema, and
+    /// only the compiled procedures that cannot run on it are unavailable.
+    async fn apply_schemas(&self, leader_epoch: LeaderEpoch) -> Result<()> {
+        let core = &self.core;
+        let timestamp_us = schemas_timestamp_us(core);
+        self.had_older_files.store(timestamp_us.is_none(), Relaxed);
+
+        // A confirmation covers this node's own change, not the reversal of a newer one.
+        let allows_breaking_changes = core.config.allow_breaking_changes && timestamp_us.is_some();
+        let applied = core.schema_changes.apply_startup_schemas(timestamp_us, allows_breaking_changes).await;
+        if let Ok(before) = &applied {
+            self.security.record_file_changes(before);
+        }
+
+        let registry = core.router.registry();
+        let mismatch = registry.named().find_map(|registered| registered.mismatch.as_deref());
+        let outcome = match (applied, mismatch) {
+            (Ok(_), _) => Ok(()),
+            // The error would advise to confirm a reversal of the newer schema.
+            (Err(_), Some(mismatch)) if timestamp_us.is_none() => Err(anyhow!("{mismatch}")),
+            (Err(error), _) => Err(error).context(INCOMPATIBLE_SCHEMAS),
+        };
+        self.tolerate(leader_epoch, "the schema was not changed", outcome)?;
+
+        registry.check_system_tables().context(INCOMPATIBLE_SCHEMAS)
     }
 
     /// Waits until all partitions are ready. Cancels long calls from an earlier leader epoch, which would be

@@ -285,6 +285,9 @@ impl Job {
         parameters: &[u8],
     ) -> Result<(u16, Option<String>, Decision), Rollback> {
         let Request { registered, batch, scope, .. } = *request;
+        if let Some(mismatch) = &registered.mismatch {
+            return Err(Abort::Unavailable(mismatch.to_string()).into());
+        }
         registered.procedure.check_tokens(parameters).map_err(Abort::from)?;
 
         let time_us = self.next_timestamp_us(scope, request.now_us);
