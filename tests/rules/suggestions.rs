@@ -18,7 +18,8 @@ impl Workspace {
     fn new() -> Workspace {
         let mut random = SmallRng::seed_from_u64(5);
         let mut file =
-            "payment_id,created_at,customer_id,terminal_id,amount,category,gender,note,is_fraud\n".to_owned();
+            "payment_id,created_at,customer_id,terminal_id,amount,category,gender,note,status,is_fraud\n"
+                .to_owned();
         for id in 0..2800 {
             let customer = random.random_range(0..300);
             let terminal = random.random_range(0..60);
@@ -29,10 +30,11 @@ impl Workspace {
             let at = START_SECONDS + id * 864;
             let gender = if is_fraud && id % 3 == 0 { "x" } else { "y" };
             let note = if is_fraud && id % 3 == 0 { "disputed" } else { "" };
+            let status = if is_fraud && id % 2 == 0 || id % 50 == 0 { "Charged back" } else { "paid" };
             let label = u8::from(is_fraud);
             writeln!(
                 file,
-                "p{id},{at},c{customer},t{terminal},{amount}.50,{category},{gender},{note},{label}"
+                "p{id},{at},c{customer},t{terminal},{amount}.50,{category},{gender},{note},{status},{label}"
             )
             .unwrap();
         }
@@ -69,9 +71,10 @@ fn new_pack_learns_rules_that_hold_on_later_events() {
     let (_, warnings) =
         workspace.rules(&format!("new shop --from pays.csv --label-delay 1d --until {TEST_START}"));
     assert!(warnings.contains("note alone identifies fraud"), "{warnings}");
+    assert!(warnings.contains("status has the value \"Charged back\""), "{warnings}");
 
     let policy = fs::read_to_string(workspace.0.path().join("shop/events.toml")).unwrap();
-    assert!(!policy.contains("note") && !policy.contains("gender"), "{policy}");
+    assert!(["note", "status", "gender"].iter().all(|column| !policy.contains(column)), "{policy}");
     assert!(workspace.accuracy().iter().all(|value| *value > 0.85), "{:?} {policy}", workspace.accuracy());
     workspace.rules("test shop");
 }
@@ -125,4 +128,31 @@ fn suggestions_have_their_stated_effect_in_other_scoring_schemes() {
     let claimed = &suggested["accuracy"];
     assert!(claimed["frauds"].as_u64() > Some(10), "{suggested}");
     assert_eq!([&stopped["frauds"], &stopped["genuine"]], [&claimed["frauds"], &claimed["genuine"]]);
+}
+
+/// Learns a pack from the first of three periods of a published dataset, and returns its average precision in
+/// the last. Labels take the default of seven days, which is the length of the period in between.
+fn average_precision(dataset: &str, [start, gap, test, end]: [&str; 4]) -> f64 {
+    let file =
+        format!("{}/{dataset}", std::env::var("TOLLGATE_DATASETS").expect("TOLLGATE_DATASETS must be set"));
+    let workspace = Workspace(tempfile::tempdir().unwrap());
+    workspace.rules(&format!("new cards --from {file} --since {start} --until {gap}"));
+
+    let result = workspace.json(&format!("backtest cards --events {file} --since {test} --until {end}"));
+    let average_precision = result["policies"][0]["scores"][0]["average_precision"].as_f64();
+    println!("{dataset}: {average_precision:?}");
+    average_precision.unwrap_or_else(|| panic!("{result}"))
+}
+
+#[test]
+#[ignore = "requires fdh-2018.csv.gz and synccfd-2025.csv.gz in $TOLLGATE_DATASETS"]
+fn rules_from_a_dataset_rank_its_later_fraud() {
+    assert!(
+        average_precision("fdh-2018.csv.gz", ["2018-07-25", "2018-08-01", "2018-08-08", "2018-08-15"])
+            >= 0.70
+    );
+    assert!(
+        average_precision("synccfd-2025.csv.gz", ["2025-02-10", "2025-03-11", "2025-03-18", "2025-04-01"])
+            >= 0.72
+    );
 }

@@ -89,7 +89,7 @@ impl Totals {
 
 /// A discretized column.
 pub(crate) struct BinnedColumn {
-    scale: Scale,
+    pub(crate) scale: Scale,
     /// The lower bound or the category of each bin after [`REST`], in ascending order.
     edges: Vec<f32>,
     /// The bin of each example.
@@ -97,9 +97,11 @@ pub(crate) struct BinnedColumn {
 }
 
 impl BinnedColumn {
-    pub(crate) fn new(examples: &[Example], column: usize, scale: Scale) -> BinnedColumn {
+    /// Discretizes a column of `examples`, with bins that suit the examples at `rows`.
+    pub(crate) fn new(examples: &[Example], rows: &[u32], column: usize, scale: Scale) -> BinnedColumn {
         let values = Vec::from_iter(examples.iter().map(|example| example.values[column]));
-        let present = || values.iter().copied().zip(examples).filter(|(value, _)| !value.is_nan());
+        let selected = rows.iter().map(|row| (values[*row as usize], &examples[*row as usize]));
+        let present = || selected.clone().filter(|(value, _)| !value.is_nan());
         let frauds = present().filter(|(_, example)| example.truth == Truth::Fraud).map(|(value, _)| value);
 
         let mut edges = match scale {

@@ -93,6 +93,29 @@ pub fn outlier_threshold(examples: &[Example], column: usize, share: f64) -> Opt
     candidates.find(|rounded| *rounded >= quantile).or(Some(quantile))
 }
 
+/// The objective of the search for one rule.
+struct Goal {
+    /// The weight of the fraud that is not yet covered.
+    fraud: f64,
+    /// The weight of the events that the rule may send to review.
+    reviews: f64,
+    may_decline: bool,
+}
+
+impl Goal {
+    fn is_affordable(&self, totals: &Totals) -> bool {
+        let declines = self.may_decline && totals.fraud >= totals.known * DECLINE_PRECISION.sqrt();
+        declines || totals.all <= self.reviews
+    }
+
+    /// Returns the F-measure, up to a constant factor. The fraud that the reviewers cannot get to does not
+    /// count, which steers the search toward rules that fit.
+    fn quality(&self, totals: &Totals) -> f64 {
+        let handled = if self.is_affordable(totals) { 1.0 } else { self.reviews / totals.all };
+        totals.fraud * handled / (totals.known * handled + BETA_SQUARED * self.fraud)
+    }
+}
+
 /// A candidate rule during the search.
 struct Candidate {
     conditions: Vec<Condition>,
@@ -101,6 +124,11 @@ struct Candidate {
 }
 
 impl Candidate {
+    /// Returns the candidate with the higher quality, or the first if they tie.
+    fn better(self, other: Candidate) -> Candidate {
+        if other.quality > self.quality { other } else { self }
+    }
+
     /// Returns whether two candidates test the same columns. The beam holds only one of them.
     fn resembles(&self, other: &Candidate) -> bool {
         let columns = |candidate: &Candidate| {
@@ -140,7 +168,9 @@ impl<'e> Learner<'e> {
         }
 
         let (learning, validation) = examples.split_at(examples.partition_point(|it| it.at_us < split_us));
-        let column = |(column, scale): (usize, &Scale)| Some(BinnedColumn::new(learning, column, *scale));
+        let rows = Vec::from_iter(0..learning.len() as u32);
+        let column =
+            |(column, scale): (usize, &Scale)| Some(BinnedColumn::new(learning, &rows, column, *scale));
         Some(Learner {
             learning,
             validation,
@@ -150,7 +180,7 @@ impl<'e> Learner<'e> {
     }
 
     /// Returns whether a column predicts fraud too well to have been known at the time of the event: values
-    /// that occur only with fraud identify half of it, or the column is filled only for fraud.
+    /// that occur only with fraud identify much of it, or the column is filled only for fraud.
     pub fn leaks_label(&self, column: usize) -> bool {
         let Some(column) = &self.columns[column] else { return false };
         let histogram = column.histogram(&self.all_rows(), &self.totals);
@@ -162,7 +192,10 @@ impl<'e> Learner<'e> {
         let all = sum(&mut histogram.iter());
         let pure = sum(&mut histogram.iter().filter(|bin| is_pure(bin)));
         let present = all.plus(&histogram[usize::from(MISSING)], -1.0);
-        pure.fraud >= all.fraud / 2.0 || is_pure(&present)
+
+        // An extreme number, such as an amount, can legitimately be all fraud. A category hardly ever is.
+        let share_max = if column.scale == Scale::Category { 0.1 } else { 0.5 };
+        pure.fraud >= all.fraud * share_max || is_pure(&present)
     }
 
     /// Returns the precision of a condition on its own, in parts per million.
@@ -242,16 +275,7 @@ impl<'e> Learner<'e> {
     /// Returns the best rule for the examples at `rows` that needs at most `reviews`.
     fn search(&self, rows: &[u32], reviews: f64, may_decline: bool) -> Option<Vec<Condition>> {
         let fraud: f64 = rows.iter().map(|row| self.totals[*row as usize].fraud).sum();
-
-        // The F-measure, up to a constant factor. The fraud that the reviewers cannot get to does not count,
-        // which steers the search toward rules that fit.
-        let is_affordable = |totals: &Totals| {
-            totals.all <= reviews || may_decline && totals.fraud >= totals.known * DECLINE_PRECISION.sqrt()
-        };
-        let quality = |totals: &Totals| {
-            let handled = if is_affordable(totals) { 1.0 } else { reviews / totals.all };
-            totals.fraud * handled / (totals.known * handled + BETA_SQUARED * fraud)
-        };
+        let goal = Goal { fraud, reviews, may_decline };
 
         let mut best: Option<Candidate> = None;
         let mut beam = vec![Vec::new()];
@@ -259,10 +283,16 @@ impl<'e> Learner<'e> {
             let mut grown = Vec::new();
             let mut affordable = Vec::new();
             for conditions in &beam {
-                self.refine(rows, conditions, &quality, &is_affordable, [&mut grown, &mut affordable]);
+                let matched = self.matching(rows, conditions);
+                for (index, column) in self.columns.iter().enumerate() {
+                    let Some(column) = column else { continue };
+                    let [best, best_affordable] = self.refine(&matched, conditions, (index, column), &goal);
+                    grown.extend(best);
+                    affordable.extend(best_affordable);
+                }
             }
 
-            let winner = affordable.into_iter().reduce(|a, b| if b.quality > a.quality { b } else { a });
+            let winner = affordable.into_iter().reduce(Candidate::better);
             if let Some(winner) = winner
                 && best.as_ref().is_none_or(|best| winner.quality > best.quality * GAIN_MIN)
             {
@@ -279,58 +309,90 @@ impl<'e> Learner<'e> {
             beam = distinct.into_iter().map(|candidate| candidate.conditions).collect();
         }
 
-        // An early threshold was chosen without the later conditions, so choose each again given the others.
-        let mut best = best?;
-        for _ in 0..best.conditions.len() {
-            let mut affordable = Vec::new();
-            best.conditions.rotate_left(1);
-            let others = &best.conditions[..best.conditions.len() - 1];
-            self.refine(rows, others, &quality, &is_affordable, [&mut Vec::new(), &mut affordable]);
-            best = affordable.into_iter().fold(best, |a, b| if b.quality > a.quality { b } else { a });
-        }
-
+        let best = self.prune(rows, self.polish(rows, best?, &goal), &goal);
         debug_assert!(best.totals.support >= SUPPORT_MIN, "the rule covers too little fraud");
         Some(best.conditions)
     }
 
-    /// Adds one condition to a rule. For each column, appends the best result to the first of `found`, and
-    /// the best affordable result to the second.
+    /// Chooses each condition of a rule again given the others, which an early one did not depend on.
+    fn polish(&self, rows: &[u32], mut rule: Candidate, goal: &Goal) -> Candidate {
+        for _ in 0..rule.conditions.len() {
+            rule.conditions.rotate_left(1);
+            let others = rule.conditions[..rule.conditions.len() - 1].to_vec();
+            let tested = rule.conditions[others.len()].column;
+            let matched = self.matching(rows, &others);
+
+            for (index, column) in self.columns.iter().enumerate() {
+                let Some(column) = column else { continue };
+
+                // The quantiles of all fraud can be far from the boundary of this one pattern.
+                let finer = (index == tested)
+                    .then(|| BinnedColumn::new(self.learning, &matched, index, column.scale));
+                let column = finer.as_ref().unwrap_or(column);
+
+                let [_, affordable] = self.refine(&matched, &others, (index, column), goal);
+                rule = affordable.into_iter().fold(rule, Candidate::better);
+            }
+        }
+
+        rule
+    }
+
+    /// Removes the conditions that a better choice of the others has made unnecessary.
+    fn prune(&self, rows: &[u32], mut rule: Candidate, goal: &Goal) -> Candidate {
+        for position in (0..rule.conditions.len()).rev() {
+            let mut conditions = rule.conditions.clone();
+            conditions.remove(position);
+
+            let matched = self.matching(rows, &conditions).into_iter();
+            let totals =
+                matched.fold(Totals::default(), |sum, row| sum.plus(&self.totals[row as usize], 1.0));
+            let quality = goal.quality(&totals);
+            if !conditions.is_empty() && goal.is_affordable(&totals) && quality * GAIN_MIN >= rule.quality {
+                rule = Candidate { conditions, totals, quality };
+            }
+        }
+
+        rule
+    }
+
+    /// Returns those of `rows` whose examples meet all conditions.
+    fn matching(&self, rows: &[u32], conditions: &[Condition]) -> Vec<u32> {
+        let is_match = |row: &u32| matches_all(conditions, &self.learning[*row as usize]);
+        rows.iter().copied().filter(is_match).collect()
+    }
+
+    /// Adds a test of one column to the `conditions` that the examples at `rows` meet. Returns the best
+    /// result, and the best affordable one.
     fn refine(
         &self,
         rows: &[u32],
         conditions: &[Condition],
-        quality: &dyn Fn(&Totals) -> f64,
-        is_affordable: &dyn Fn(&Totals) -> bool,
-        mut found: [&mut Vec<Candidate>; 2],
-    ) {
-        let is_match = |row: &u32| matches_all(conditions, &self.learning[*row as usize]);
-        let rows = Vec::from_iter(rows.iter().copied().filter(is_match));
-        let weight: f64 = rows.iter().map(|row| self.totals[*row as usize].all).sum();
+        (index, column): (usize, &BinnedColumn),
+        goal: &Goal,
+    ) -> [Option<Candidate>; 2] {
+        let histogram = column.histogram(rows, &self.totals);
+        let weight: f64 = histogram.iter().map(|bin| bin.all).sum();
 
-        for (index, column) in self.columns.iter().enumerate() {
-            let Some(column) = column else { continue };
-            let mut best: [Option<(Test, Totals, f64)>; 2] = [None; 2];
-
-            column.visit_tests(&column.histogram(&rows, &self.totals), |test, totals| {
-                if totals.support < SUPPORT_MIN || totals.all > weight - 0.5 {
-                    return;
-                }
-
-                let quality = quality(&totals);
-                for slot in &mut best[..1 + usize::from(is_affordable(&totals))] {
-                    if slot.is_none_or(|(_, _, known)| quality > known) {
-                        *slot = Some((test, totals, quality));
-                    }
-                }
-            });
-
-            for (candidates, best) in found.iter_mut().zip(best) {
-                candidates.extend(best.map(|(test, totals, quality)| {
-                    let conditions = [conditions, &[Condition { column: index, test }]].concat();
-                    Candidate { conditions, totals, quality }
-                }));
+        let mut best: [Option<(Test, Totals, f64)>; 2] = [None; 2];
+        column.visit_tests(&histogram, |test, totals| {
+            if totals.support < SUPPORT_MIN || totals.all > weight - 0.5 {
+                return;
             }
-        }
+
+            let quality = goal.quality(&totals);
+            for slot in &mut best[..1 + usize::from(goal.is_affordable(&totals))] {
+                if slot.is_none_or(|(_, _, known)| quality > known) {
+                    *slot = Some((test, totals, quality));
+                }
+            }
+        });
+
+        best.map(|best| {
+            let (test, totals, quality) = best?;
+            let conditions = [conditions, &[Condition { column: index, test }]].concat();
+            Some(Candidate { conditions, totals, quality })
+        })
     }
 }
 
@@ -364,11 +426,10 @@ mod tests {
             examples(|_, [amount, country, _]| amount >= 980.0 || country == 3.0 && amount < 200.0);
         let rules = learn(&examples, LIMITS);
 
-        // Later rules pick up the fraud just beyond a threshold of these two.
-        let flagged = count(examples.iter().filter(|it| rules[..2].iter().any(|rule| rule.matches(it))));
-        assert!(flagged.precision().unwrap().value > 0.99, "{rules:#?}");
-        assert!(flagged.recall(&count(&examples)).unwrap().value > 0.9, "{rules:#?}");
-        assert!(rules[..2].iter().flat_map(|rule| &rule.conditions).all(|it| it.column != 2), "{rules:#?}");
+        let flagged = count(examples.iter().filter(|it| rules.iter().any(|rule| rule.matches(it))));
+        assert!(flagged.precision().unwrap().value > 0.95, "{rules:#?}");
+        assert!(flagged.recall(&count(&examples)).unwrap().value > 0.95, "{rules:#?}");
+        assert!(rules.iter().flat_map(|rule| &rule.conditions).all(|it| it.column != 2), "{rules:#?}");
     }
 
     #[test]
@@ -412,6 +473,16 @@ mod tests {
         let learner = Learner::new(&examples, &SCALES).unwrap();
         assert_eq!([0, 1, 2].map(|column| learner.leaks_label(column)), [true, false, true]);
         assert!(Learner::new(&examples[..300], &SCALES).is_none());
+    }
+
+    #[test]
+    fn detects_a_status_that_only_some_fraud_gets() {
+        let mut examples = examples(|at_us, _| at_us % 20 == 0);
+        for example in examples.iter_mut().filter(|it| it.at_us % 100 == 0) {
+            example.values[1] = 10.0;
+        }
+
+        assert!(Learner::new(&examples, &SCALES).unwrap().leaks_label(1));
     }
 
     #[test]

@@ -47,6 +47,11 @@ const OUTLIER_SHARE: f64 = 0.01;
 /// The number of values up to which a string column is a useful input of a model.
 const MODEL_CATEGORIES_MAX: usize = 64;
 
+/// The values of a status column that are known only after the decision. Values such as `failed` and `refund`
+/// are absent, because they also describe earlier checks and kinds of events.
+const OUTCOMES: &str =
+    "chargeback chargedback declined denied disputed fraud fraudulent refunded reversed settled";
+
 /// The scoring group that keeps rules for review from adding up to a decline.
 pub(crate) const REVIEW_GROUP: &str = "suggested";
 
@@ -292,7 +297,6 @@ impl Search {
     pub fn finish(mut self, data: &Dataset, progress: &mut dyn Progress) -> Result<Suggestions> {
         let mut result = Suggestions { policy: self.policy.clone(), ..Suggestions::default() };
         let mut used = BTreeSet::new();
-        let mut leaks = BTreeSet::new();
 
         let events = count(&data.examples).weight();
         let capacity = (f64::from(self.reviews_per_day) * data.days - data.reviews).max(0.0);
@@ -304,8 +308,14 @@ impl Search {
         }
 
         let scales = Vec::from_iter(self.candidates.iter().map(|candidate| candidate.scale));
-        if let Some(mut learner) = Learner::new(&data.examples, &scales) {
-            leaks = self.exclude_leaks(&mut learner, &mut result.warnings);
+        let learner = Learner::new(&data.examples, &scales);
+        let leaks = self.find_leaks(learner.as_ref(), data, &mut result.warnings);
+
+        if let Some(mut learner) = learner {
+            for index in &leaks {
+                learner.exclude(*index);
+            }
+
             let limits = Limits {
                 rules: self.options.max_rules.unwrap_or(RULES_DEFAULT),
                 review_share,
@@ -367,23 +377,37 @@ impl Search {
         Ok(result)
     }
 
-    /// Excludes the columns that seem to reveal the label, and returns the indexes of their candidates.
-    fn exclude_leaks(&self, learner: &mut Learner<'_>, warnings: &mut Vec<String>) -> BTreeSet<usize> {
+    /// Returns the indexes of the candidates that derive from columns that seem to reveal the label.
+    fn find_leaks(
+        &self,
+        learner: Option<&Learner<'_>>,
+        data: &Dataset,
+        warnings: &mut Vec<String>,
+    ) -> BTreeSet<usize> {
         let sources =
             self.candidates.iter().enumerate().filter_map(|(index, it)| Some((index, it.source.as_ref()?)));
         let suspects = sources.clone().filter(|(_, source)| !self.options.include.contains(source));
-        let leaking = suspects.filter(|(index, _)| learner.leaks_label(*index)).map(|(_, source)| source);
-        let leaking = BTreeSet::from_iter(leaking);
 
-        warnings.extend(leaking.iter().map(|name| {
+        let evidence = |index: usize| {
+            if learner.is_some_and(|learner| learner.leaks_label(index)) {
+                return Some("alone identifies fraud".to_owned());
+            }
+
+            let mut values = data.categories[index].iter().map(Value::to_string);
+            let outcome = values.find(|value| is_outcome(value))?;
+            Some(format!("has the value {outcome:?}, which is set after a decision"))
+        };
+        let leaking =
+            BTreeMap::from_iter(suspects.filter_map(|(index, name)| Some((name, evidence(index)?))));
+
+        warnings.extend(leaking.iter().map(|(name, evidence)| {
             format!(
-                "{name} alone identifies fraud, so it probably leaks the label and no rule tests it; if it \
-                 is known at the time of the event, include it when you suggest rules (--include {name})"
+                "{name} {evidence}, so it probably leaks the label and no rule tests it; if it is known at \
+                 the time of the event, include it when you suggest rules (--include {name})"
             )
         }));
 
-        let excluded = sources.filter(|(_, source)| leaking.contains(source)).map(|(index, _)| index);
-        excluded.inspect(|index| learner.exclude(*index)).collect()
+        sources.filter(|(_, source)| leaking.contains_key(source)).map(|(index, _)| index).collect()
     }
 
     fn add_learned(
@@ -496,6 +520,13 @@ impl Search {
         files.retain(|name, text| self.original[name] != *text);
         Ok(files)
     }
+}
+
+/// Returns whether a value describes what became of an event, as in a status column.
+fn is_outcome(value: &str) -> bool {
+    let letters = value.chars().filter(char::is_ascii_alphabetic);
+    let word = String::from_iter(letters).to_ascii_lowercase();
+    OUTCOMES.split(' ').any(|outcome| outcome == word)
 }
 
 fn tenths(number: f64) -> f64 {
