@@ -6,6 +6,7 @@ import {
   ActionError,
   Button,
   Card,
+  DateRangePicker,
   Empty,
   Notice,
   Progress,
@@ -18,20 +19,37 @@ import {
 import { count, date, number, percent, plural } from "../../lib/format.js";
 import { packPath } from "../../lib/packs.js";
 import { navigate, urlWith } from "../../lib/router.js";
+import { resolveRange } from "../../lib/time-range.js";
 import { html, useState } from "../../vendor/preact.js";
 import { runWhenIdle, useAnalysis } from "../release/job.js";
 import { Reason } from "./reason.js";
 import { withCode } from "./validation.js";
+
+const RECENT = { from: "-90d", to: null };
+const ALL = { from: null, to: null };
 
 const listUrl = () => urlWith({ policy: null, suggest: null });
 
 /** Runs the job for the draft's files. A result is discarded if they change, so it cannot undo an edit. */
 export function Suggestions({ pack, draft, policy: { policy } }) {
   const [options, setOptions] = useState({});
+  const [chosenRange, setRange] = useState(null);
   const request = { policy, files: draft.files, options };
-  const work = (signal, onProgress) =>
-    runWhenIdle(packPath(pack.pack, "suggest"), request, signal, onProgress);
-  const job = useAnalysis(work, [request], true);
+  const work = async (signal, onProgress) => {
+    const run = async (range) => {
+      const { from: since, to: until } = resolveRange(range);
+      const body = { ...request, since, until };
+      return { ...(await runWhenIdle(packPath(pack.pack, "suggest"), body, signal, onProgress)), range };
+    };
+    if (chosenRange) return run(chosenRange);
+
+    // Imported events are often old, so the full history is used if the recent one is too small.
+    const recent = await run(RECENT).catch((failure) => {
+      if (failure.code !== "no_events") throw failure;
+    });
+    return recent?.learning ? recent : run(ALL);
+  };
+  const job = useAnalysis(work, [request, chosenRange], true);
   const { result } = job;
 
   const search = (limits) => {
@@ -52,6 +70,10 @@ export function Suggestions({ pack, draft, policy: { policy } }) {
   return html`<${Card} title="Suggest rules for ${policy}" actions=${actions}
       subtitle="Learns from the labeled fraud that your draft accepts. Nothing changes until you release it.">
       <div class="stack">
+        <div class="toolbar">
+          <${DateRangePicker} ...${chosenRange ?? result?.range ?? RECENT} presets=${["7d", "30d", "90d"]} allowAll
+            onChange=${setRange} />
+        </div>
         <${Limits} onSubmit=${search} />
         ${job.isRunning && html`<${Progress} ...${job.progress} />`}
         <${ActionError} error=${job.error} />
