@@ -262,6 +262,14 @@ fn fields_follow_the_versions_of_a_policy() {
     assert_eq!(json!([sizes(&report), report["total"]["amounts"]]), json!([[["7.5", 1]], []]));
     assert!(report["warnings"].to_string().contains("earlier versions"), "{report}");
     assert_eq!(groups(&server, "clerk", "by=id&entity=a@secret.example")["group_count"], 0);
+
+    let by_key = |name: &str, key: &str| {
+        let path = format!("/api/v1/decisions/totals?entity={key}");
+        let totals = server.request(&user(name), "GET", &path, "").unwrap().json();
+        totals.to_string().contains("\"count\":1")
+    };
+    assert!(by_key("admin", "a@secret.example") && by_key("clerk", "e"));
+    assert!(!by_key("clerk", "a@secret.example"));
 }
 
 #[test]

@@ -44,29 +44,37 @@ pub(super) fn resolve(
             caller.audit_personal_read(format_args!("decisions of {full_name} by {name}"));
         }
 
-        let PolicyName { pack, policy } = policy.into();
-        scopes.push(PolicyScope { pack, policy, rulesets: None });
+        scopes.push(scope_of(policy));
     }
 
     Ok(Some(FieldFilter { conditions, group_by: group_by.map(String::from), scopes }))
 }
 
-/// Excludes from a search by fields the policy versions that mask one of them, or the entity's key.
+/// Excludes from a search the policy versions that mask one of its fields, or its entity's key.
 pub(super) async fn exclude_masked_versions(
     context: &HttpContext,
     caller: &Caller,
     filter: &mut Filter,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let Some(FieldFilter { conditions, group_by, scopes }) = &mut filter.fields else { return Ok(()) };
     let registry = context.router.registry();
+    let has_fields = filter.fields.is_some();
+    if !has_fields && filter.entity.is_some() {
+        let scopes = selected(&registry, filter).map(|policy| scope_of(policy)).collect();
+        filter.fields = Some(FieldFilter { conditions: Vec::new(), group_by: None, scopes });
+    }
 
-    for scope in scopes {
+    let Some(FieldFilter { conditions, group_by, scopes }) = &mut filter.fields else { return Ok(()) };
+    for scope in &mut *scopes {
         let Some(policy) = registry.policies().get(&scope.pack, &scope.policy) else { continue };
         let keys = filter.entity.iter().flat_map(|entity| entity.keys(policy));
         let keys = keys.map(|(index, _)| &policy.event.names[policy.sources.entities[index].value]);
         let names = conditions.iter().map(|condition| &condition.field).chain(&*group_by).chain(keys);
         let names = Vec::from_iter(BTreeSet::from_iter(names.map(String::as_str)));
+
+        if names.is_empty() {
+            continue;
+        }
 
         scope.rulesets = readable_rulesets(context, &registry, caller, policy, &names).await?;
         if scope.rulesets.is_some() {
@@ -79,7 +87,15 @@ pub(super) async fn exclude_masked_versions(
         }
     }
 
+    if !has_fields && scopes.iter().all(|scope| scope.rulesets.is_none()) {
+        filter.fields = None;
+    }
     Ok(())
+}
+
+fn scope_of(policy: &Policy) -> PolicyScope {
+    let PolicyName { pack, policy } = policy.into();
+    PolicyScope { pack, policy, rulesets: None }
 }
 
 /// Returns the selected policies that have all fields. Each field is given with the parameter that names it.
