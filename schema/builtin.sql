@@ -541,3 +541,30 @@ CREATE TABLE TOLLGATE_ROLLUPS (
   PRIMARY KEY (WIDTH_US, AT, POLICY, PART)
 ) TIERED USING TTL 36500 DAYS ON COLUMN AT;
 CREATE INDEX TOLLGATE_ROLLUPS_IN_ORDER ON TOLLGATE_ROLLUPS (WIDTH_US, AT);
+
+-- The state of each import from an external Kafka cluster. Stored in partition 0.
+CREATE TABLE TOLLGATE_IMPORTS (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  EPOCH          BIGINT              NOT NULL,  -- increases with every change other than a batch
+  BATCHES        BIGINT              NOT NULL,  -- the number of batches applied in this epoch
+  IS_PAUSED      BOOLEAN             NOT NULL,
+  TOPIC          VARCHAR(249 BYTES)  NOT NULL,  -- '' until the import has reached the brokers
+  TOPIC_ID       VARBINARY(16)       NOT NULL,
+  PRIMARY KEY (NAME)
+);
+
+-- The position of each import in the partitions of its topic. Stored in partition 0.
+CREATE TABLE TOLLGATE_IMPORT_OFFSETS (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  PART           INTEGER             NOT NULL,
+  NEXT_OFFSET    BIGINT              NOT NULL,
+  PRIMARY KEY (NAME, PART)
+);
+
+-- The time that each import of events has reached, by which event tables expire. Copied to every partition.
+CREATE TABLE TOLLGATE_IMPORT_CLOCKS (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  CLOCK          TIMESTAMP           NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  PRIMARY KEY (NAME)
+) USING TTL 7 DAYS ON COLUMN AT;

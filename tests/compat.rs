@@ -15,6 +15,7 @@ mod compat {
     mod documentation;
     mod examples;
     mod export;
+    mod import;
     mod java_client;
     mod kafka_clients;
     mod lake;

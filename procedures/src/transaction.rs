@@ -68,6 +68,8 @@ pub struct Tx<'a> {
     pub decision: Decision,
     /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
     pub decision_id: Option<[u8; 16]>,
+    /// See [`AnyTx::queued_us`].
+    pub queued_us: Option<i64>,
     /// The number of events that policies have decided. See [`AnyTx::decision_time_us`].
     pub policy_decisions: u32,
     interrupt: &'a Interrupt,
@@ -94,6 +96,7 @@ impl<'a> Tx<'a> {
             seed,
             decision,
             decision_id: None,
+            queued_us: None,
             policy_decisions: 0,
             interrupt,
             number,
@@ -204,6 +207,8 @@ pub struct MultiTx<'a> {
     pub decision: Decision,
     /// The [decision ID](crate::partitions::RoutedEvent::decision_id) from the call's footprint.
     pub decision_id: Option<[u8; 16]>,
+    /// See [`AnyTx::queued_us`].
+    pub queued_us: Option<i64>,
     /// The number of events that policies have decided. See [`AnyTx::decision_time_us`].
     pub policy_decisions: u32,
     interrupt: &'a Interrupt,
@@ -234,6 +239,7 @@ impl<'a> MultiTx<'a> {
             seed,
             decision,
             decision_id: None,
+            queued_us: None,
             policy_decisions: 0,
             interrupt,
             number: u64::MAX,
@@ -334,7 +340,9 @@ impl<'a> MultiTx<'a> {
         assert!(partition < self.partitions(), "partition {partition} does not exist");
         let id = partition as u16;
         let position = self.held.position(id).unwrap_or_else(|| restart_with(PartitionSet::one(id)));
-        let tx = Tx::new(self.stores[position], self.tables, self.now_us, self.seed).in_partition(partition);
+        let mut tx =
+            Tx::new(self.stores[position], self.tables, self.now_us, self.seed).in_partition(partition);
+        tx.queued_us = self.queued_us;
         tx.interrupted_by(self.interrupt, self.number)
     }
 
@@ -397,6 +405,16 @@ impl<'a> AnyTx<'_, 'a> {
             AnyTx::Multi(tx) => tx.policy_decisions,
         };
         self.now_us() + i64::from(earlier)
+    }
+
+    /// Returns the timestamp of the call's Kafka record if it was imported. The record may have waited in
+    /// its topic for any length of time, so this counts as the arrival of its events.
+    #[inline]
+    pub fn queued_us(&self) -> Option<i64> {
+        match self {
+            AnyTx::Single(tx) => tx.queued_us,
+            AnyTx::Multi(tx) => tx.queued_us,
+        }
     }
 
     /// Returns [`Tx::decision_id`].

@@ -12,6 +12,7 @@ mod completions;
 mod demo;
 mod explain;
 mod export;
+mod import;
 mod init;
 mod log;
 mod logging;
@@ -115,6 +116,7 @@ enum Command {
     ApiKey(accounts::ApiKey),
     Audit(audit::Audit),
     Stream(stream::Stream),
+    Import(import::Import),
     Export(export::Export),
     Webhook(webhook::Webhook),
     Log(log::Log),
@@ -166,6 +168,7 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
         Command::ApiKey(key) => key.run(),
         Command::Audit(audit) => audit.run(),
         Command::Stream(stream) => stream.run(),
+        Command::Import(import) => import.run(),
         Command::Export(export) => export.run(),
         Command::Webhook(webhook) => webhook.run(),
         Command::Log(log) => log.run(),

@@ -20,6 +20,7 @@ use tollgate_rules::deploy::deployments::DeploymentProgress;
 use tollgate_services::status::{
     calls::{CallStatus, ProcedureStatus, RecentLatency},
     capacity::{CapacityStatus, Projection},
+    imports::ImportStatus,
     node_status::{LogStatus, MachineStatus, PortsStatus, ProcessStatus},
     service::ServiceState,
     storage::{StorageStatus, TableStatus},
@@ -53,6 +54,7 @@ struct Report {
     disk_tier: DiskTierStats,
     capacity: CapacityStatus,
     deployments: Vec<DeploymentProgress>,
+    imports: Vec<ImportStatus>,
     log: LogStatus,
     ports: PortsStatus,
     process: ProcessStatus,
@@ -75,6 +77,11 @@ impl Status {
                 let report = fetch_report(&http)?;
                 for pending in &report.deployments {
                     print_line(&super::rules::pending::text(pending))?;
+                }
+                for import in &report.imports {
+                    let error = import.error.as_ref().map(|error| format!(": {}", cell(error)));
+                    let summary = super::import::summary(import);
+                    print_line(&format!("import {}: {summary}{}", import.name, error.unwrap_or_default()))?;
                 }
                 print_line(&format!("\n{}", text(&report).trim_end()))?;
             }
@@ -102,6 +109,7 @@ fn add_statistics(line: &mut Map<String, Json>, node: &ServerAddress, host_id: i
     line.insert("disk_tier".to_string(), json!(report.disk_tier));
     line.insert("capacity".to_string(), json!(report.capacity));
     line.insert("deployments".to_string(), json!(report.deployments));
+    line.insert("imports".to_string(), json!(report.imports));
     line.insert("storage".to_string(), json!({ "tables": report.storage.tables }));
 
     // The leader answers `@Statistics`, with the rows of all members.

@@ -149,13 +149,15 @@ impl Harness {
             home,
             dead_letters: None,
             redacts_records: false,
+            is_import: false,
             topic_name: "steps",
         });
 
-        for (offset_delta, values) in (0..).zip(records) {
+        for (offset, values) in (0..).zip(records) {
             writer.push(&IngestRecord {
                 partition: self.ring.partition_of_int(values[0]),
-                offset_delta,
+                part: home.into(),
+                offset,
                 timestamp_ms: 0,
                 call: IngestCall::Parameters(&encode(*values)),
                 key: None,

@@ -171,7 +171,7 @@ impl Harness {
 
     fn ingest(&mut self, procedure: &str, target: Target, sent: &SentBatch) -> Vec<i64> {
         let frame = self.call(procedure, target, PayloadKind::Ingest, Harness::encode_part(target, sent));
-        let Appended { admission, base_offset, first_offset } =
+        let Appended { admission, base_offset, first_offset, .. } =
             decode_response(frame).expect("the server responds");
         vec![admission as i64, base_offset, first_offset]
     }
@@ -188,10 +188,11 @@ impl Harness {
             home: sent.home(),
             dead_letters: None,
             redacts_records: false,
+            is_import: false,
             topic_name: "topic",
         });
 
-        for (offset_delta, record) in (0..).zip(&sent.records) {
+        for (offset, record) in (0..).zip(&sent.records) {
             if ![Target::All, Target::Partition(record.partition)].contains(&target) {
                 continue;
             }
@@ -204,7 +205,8 @@ impl Harness {
             let call = IngestCall::Parameters(&bytes);
             feed.push(&IngestRecord {
                 partition: record.partition,
-                offset_delta,
+                part: sent.part,
+                offset,
                 timestamp_ms: 1,
                 call,
                 key: None,

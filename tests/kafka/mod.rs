@@ -3,6 +3,7 @@
 
 mod avro;
 mod exactly_once;
+mod import;
 mod lag;
 mod protocol;
 mod retention;

@@ -10,6 +10,7 @@ pub(crate) mod event_files;
 pub(crate) mod faults;
 pub(crate) mod files;
 pub(crate) mod http;
+pub(crate) mod import;
 pub(crate) mod kafka_client;
 pub(crate) mod lake;
 pub(crate) mod line;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_export::webhooks::WebhookService;
+use tollgate_import::Imports;
 use tollgate_node::{
     peers::cluster::Cluster,
     runtime::{
@@ -17,6 +18,7 @@ use tollgate_services::{
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.
 pub struct AdminContext {
+    pub imports: Arc<Imports>,
     pub webhooks: Arc<WebhookService>,
     pub identity: NodeIdentity,
     pub config: Arc<Config>,

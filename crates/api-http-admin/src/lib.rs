@@ -20,6 +20,7 @@ mod entities;
 pub mod exports;
 pub mod health;
 mod histories;
+pub mod imports;
 pub mod jobs;
 mod metrics;
 mod openapi;
@@ -61,6 +62,7 @@ pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Ar
     );
     table.add(&jobs::JobState::new(context.clone()), jobs::routes());
 
+    table.add(admin, imports::routes());
     table.add(admin, exports::routes());
     table.add(admin, health::routes());
     table.add(admin, status::routes());

@@ -42,7 +42,7 @@ pub(crate) async fn decide(
     )?;
 
     let events = message
-        .prepared_events(policy, context.router.token_key(), clock::wall_us())
+        .prepared_events(policy, context.router.token_key(), None, clock::wall_us())
         .map_err(AdmissionError::from)?;
 
     let mut rows = Vec::new();

@@ -68,6 +68,8 @@ impl KafkaBroker {
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, context.config.partitions);
 
+        topics.add_import_errors(config.import.iter().map(|import| import.name.as_str()), config.partitions);
+
         let groups = Coordinator::new(&context.config.kafka);
         let broker = KafkaBroker {
             context,
@@ -180,5 +182,9 @@ impl SchemaDependent for KafkaBroker {
                 "cannot update topics after the schema change; keeping the previous topics: {error}"
             );
         }
+
+        // The change may have dropped a topic whose dead letters an import shared.
+        self.topics
+            .add_import_errors(config.import.iter().map(|import| import.name.as_str()), config.partitions);
     }
 }

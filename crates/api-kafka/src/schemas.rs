@@ -9,20 +9,13 @@ use crate::{
     topics::{Content, ProcedureTopic, Topic},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tollgate_formats::{Decoder, FormatError, Member, WriterSchema, schema::SchemaType};
+use tollgate_formats::{Decoder, WriterSchema};
 use tollgate_protocol::kafka::messages::ErrorCode;
-use tollgate_rules::{
-    Policy,
-    model::{Conversion, SchemaFormat},
-};
-use tollgate_services::schema_registry::SchemasError;
+use tollgate_services::{records::SCHEMA_BYTES_MAX, schema_registry::SchemasError};
 use tollgate_sys::{clock, offload};
 
 /// Maximum number of unknown schemas per batch. Each needs a registry request.
 const NEW_SCHEMAS_MAX: usize = 64;
-/// Maximum size of a batch's unknown schemas, and of a topic's cached schemas. A referenced schema counts
-/// for each schema that uses it, because each has its own parsed copy.
-pub(crate) const SCHEMA_BYTES_MAX: usize = 8 << 20;
 /// The time for which a batch waits for an unresponsive registry. Waiting here also holds back the producer's
 /// later batches, which preserves their order.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -61,26 +54,6 @@ pub(crate) async fn ensure_registered(broker: &Arc<KafkaBroker>, topic: &Topic) 
     }
 
     stream.encoder().is_some()
-}
-
-/// Returns the decoder for a policy whose `[kafka]` section selects Avro or Protobuf.
-pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Decoder, FormatError>> {
-    let endpoint = policy?.trigger.kafka.as_ref()?;
-    let schema_type = match endpoint.schema_format? {
-        SchemaFormat::Avro => SchemaType::Avro,
-        SchemaFormat::Protobuf => SchemaType::Protobuf,
-    };
-    let members = endpoint.inputs.iter().zip(policy?.event.fields()).map(|(input, parameter)| Member {
-        path: input.path.clone(),
-        column_type: parameter.column_type,
-        unit_us: match input.conversion {
-            Conversion::Seconds => 1_000_000,
-            Conversion::Milliseconds => 1_000,
-            Conversion::Value | Conversion::Given | Conversion::Bin | Conversion::Round => 1,
-        },
-    });
-
-    Some(Decoder::for_members(members.collect(), schema_type))
 }
 
 /// Fetches schemas by ID and adds them to the batch's `decoder` and the topic's cache. IDs that are not in

@@ -1,7 +1,7 @@
 //! The topic catalog: topics declared in the schema or configuration, their dead letter topics, and topics
 //! created by clients.
 
-use crate::{schemas, settings::Settings};
+use crate::settings::Settings;
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use std::{
@@ -18,7 +18,7 @@ use tollgate_formats::{
     Decoder, Encoder, FormatError, Options, WriterSchema,
     topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
 };
-use tollgate_procedures::{Kind, builtin::logs::LogRead};
+use tollgate_procedures::builtin::logs::LogRead;
 use tollgate_protocol::kafka::messages::ErrorCode;
 use tollgate_registry::{Registry, registry::ProcedureId};
 use tollgate_rules::{OnError, Policy};
@@ -26,7 +26,11 @@ use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TopicDef, TopicSource},
     suggest::did_you_mean,
 };
+use tollgate_services::records::{self, DecoderError};
 use tollgate_sys::clock;
+
+/// The size of each partition of an import's dead letter topic: 16 MiB.
+const IMPORT_ERRORS_BYTES_MAX: &str = "16777216";
 
 /// All topics, indexed by name and ID.
 pub(crate) struct Topics {
@@ -209,7 +213,7 @@ impl ProcedureTopic {
     pub(crate) fn add_schema(&self, id: u32, schema: WriterSchema) {
         let mut shared = self.decoder.write();
         let decoder = Arc::make_mut(&mut shared);
-        decoder.evict_schemas(crate::schemas::SCHEMA_BYTES_MAX);
+        decoder.evict_schemas(records::SCHEMA_BYTES_MAX);
         decoder.add_schema(id, schema);
     }
 }
@@ -394,6 +398,18 @@ impl Topics {
         }
     }
 
+    /// Adds the dead letter topic of each import, unless a declared topic with the import's name has it.
+    pub(crate) fn add_import_errors<'a>(&self, imports: impl Iterator<Item = &'a str>, partitions: u16) {
+        for name in imports.map(dead_letters_of).filter(|name| self.named(name).is_none()) {
+            // A wrong format would otherwise copy the whole source topic into memory.
+            let mut settings = Settings::default();
+            settings.set("retention.bytes", Some(IMPORT_ERRORS_BYTES_MAX)).expect("a valid setting");
+
+            let content = Content::Log { client_created: false };
+            self.put(Topic::new(&name, declared_id(&name), i32::from(partitions), content, settings));
+        }
+    }
+
     pub(crate) fn put(&self, mut topic: Topic) -> Arc<Topic> {
         topic.log = self.ends.logs.get_or_create(topic.number());
         let topic = Arc::new(topic);
@@ -486,22 +502,12 @@ impl Topics {
                 let procedure = registry.find(name).ok_or_else(|| {
                     format!("procedure {name} does not exist{}", registry.did_you_mean(name))
                 })?;
-                let registered = &registry.get(procedure).procedure;
                 let policy = registry.get(procedure).policy.as_ref();
-                if registered.kind == Kind::Directed {
-                    return Err(format!("procedure {name} is DIRECTED, so a topic cannot execute it"));
-                }
-                if registered.kind == Kind::Multi && (registered.internal || name.starts_with('@')) {
-                    return Err(format!("{name} is a system procedure, so a topic cannot execute it"));
-                }
-
-                let decoder = match schemas::policy_decoder(policy)
-                    .unwrap_or_else(|| Decoder::for_procedure(registered, &options))
-                {
-                    Err(FormatError::Unavailable(reason)) => {
+                let decoder = match records::decoder(registry.get(procedure), &options) {
+                    Err(DecoderError::Format(FormatError::Unavailable(reason))) => {
                         return Ok((Content::MissingFormat(reason), all));
                     }
-                    decoder => decoder.map_err(to_message)?,
+                    decoder => decoder.map_err(|error| error.to_string())?,
                 };
 
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));

@@ -170,15 +170,7 @@ impl ExportConfig {
     ///
     /// Returns an error that names the invalid key.
     pub fn check(&self) -> Result<(), InvalidSetting> {
-        let name = &self.name;
-        let is_allowed =
-            |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
-        require!(
-            ["export.name"],
-            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
-            "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
-        );
-
+        check_name("export", &self.name)?;
         if self.is_lake() { self.check_lake() } else { self.check_kafka() }
     }
 
@@ -310,13 +302,8 @@ impl ExportConfig {
 
         for (index, stream) in found.iter().enumerate() {
             let topic = &stream.topic;
-            let is_allowed =
-                |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
             anyhow::ensure!(
-                (1..=TOPIC_BYTES_MAX).contains(&topic.len())
-                    && topic.chars().all(is_allowed)
-                    && topic != "."
-                    && topic != "..",
+                is_topic_name(topic),
                 "export {name}: invalid topic name {topic:?} for stream {}; use 1 to {TOPIC_BYTES_MAX} \
                  letters, digits, '.', '_' and '-'",
                 stream.def.name
@@ -373,6 +360,24 @@ impl ExportConfig {
         };
         format!("{}{}", self.topic_prefix, declared.unwrap_or(&def.name))
     }
+}
+
+/// Validates the `name` key of a `section`, under which offsets are stored.
+pub(crate) fn check_name(section: &str, name: &str) -> Result<(), InvalidSetting> {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-');
+    require!(
+        ["{section}.name"],
+        (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
+        "{section}.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
+    );
+    Ok(())
+}
+
+/// Returns whether Kafka accepts a topic name.
+pub(crate) fn is_topic_name(name: &str) -> bool {
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
+    (1..=TOPIC_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed) && name != "." && name != ".."
 }
 
 /// Validates each export and rejects duplicate names and conflicting destinations.

@@ -8,6 +8,7 @@ mod backup;
 mod cluster;
 mod environment;
 pub mod export;
+pub mod import;
 mod kafka;
 pub mod limits;
 mod load;
@@ -30,6 +31,7 @@ pub use traces::TracesConfig;
 pub use validation::InvalidSetting;
 
 use export::{self as export_config, ExportConfig};
+use import::ImportConfig;
 use schema_registry::SchemaRegistryConfig;
 use serde::{Deserialize, de};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
@@ -131,6 +133,7 @@ pub struct Config {
     pub kafka: KafkaConfig,
     pub users: Vec<UserConfig>,
     pub schema_registry: SchemaRegistryConfig,
+    pub import: Vec<ImportConfig>,
     pub export: Vec<ExportConfig>,
     /// Warnings about the file and the environment, which the server logs at startup.
     #[serde(skip)]
@@ -314,6 +317,7 @@ impl Default for Config {
             kafka: KafkaConfig::default(),
             users: Vec::new(),
             schema_registry: SchemaRegistryConfig::default(),
+            import: Vec::new(),
             export: Vec::new(),
             warnings: Vec::new(),
             overrides: Vec::new(),
@@ -450,6 +454,7 @@ impl Config {
         self.schema_registry.check()?;
         self.backup.check()?;
         self.traces.check()?;
+        import::check(&self.import)?;
         export_config::check(&self.export)
     }
 

@@ -7,12 +7,13 @@
 //!   partitions are locked, together with its entity copies.
 //! - Reviews, then decisions with their labels, and then decision IDs follow the events. None of them
 //!   passes the time that its predecessor has reached.
+//! - Events expire by the clock of the slowest import from Kafka, if that is behind.
 
 #[cfg(test)]
 mod decision_tests;
 
 use crate::{idempotency, limits};
-use tollgate_procedures::builtin::{self, exports};
+use tollgate_procedures::builtin::{self, exports, imports};
 use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, Ttl},
@@ -124,6 +125,8 @@ struct TtlTable {
     /// Whether the table is replicated and had no expired rows at the last tick, so that locking all
     /// partitions would be pointless.
     is_idle: bool,
+    /// Whether policies store their events in the table.
+    has_events: bool,
     /// The event table, if this is one of its decision tables.
     events: Option<TableId>,
     /// The labels, if this table holds decisions.
@@ -333,6 +336,7 @@ impl TtlTable {
             is_global,
             is_replicated: catalog.is_replicated(table),
             is_idle: false,
+            has_events: table_of(DecisionTable::Decisions, table).is_some(),
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),
@@ -431,7 +435,9 @@ impl TtlTable {
         let uncounted =
             if store.has_corrupt_file() { None } else { retention::uncounted_cutoff(store, self.table) };
         let uncounted = uncounted.unwrap_or(i64::MAX);
-        let cutoff = self.ttl.cutoff(now_us).min(self.limit_us).min(uncounted);
+        let import_us = if self.has_events { imports::slowest_clock_us(store) } else { None };
+        let clock_us = import_us.map_or(now_us, |import_us| import_us.min(now_us));
+        let cutoff = self.ttl.cutoff(clock_us).min(self.limit_us).min(uncounted);
         if cases::tracks_reviews(store.catalog().table(self.table)) {
             return Some(vec![expire_reviews(store, self.table, cutoff, now_us)]);
         }

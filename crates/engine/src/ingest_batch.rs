@@ -4,6 +4,9 @@
 //! records if their procedure is multi-partition. Each record is a call. The calls commit in one transaction,
 //! together with the producer's sequence state.
 //!
+//! A batch of an import contains records of several topic partitions, and targets all data partitions even if
+//! their procedure is single-partition. Its first record stores the import's offsets.
+//!
 //! | Bytes | Field |
 //! |---|---|
 //! | 4 | routing hash |
@@ -13,6 +16,7 @@
 //! | 2 | home partition, which assigns the offsets |
 //! | 8 | dead-letter topic ID, or -1 |
 //! | 1 | 1 if card numbers are redacted in dead letters |
+//! | 1 | 1 for a batch of an import |
 //! | 2, n | length of the topic name, topic name |
 //! | rest | records |
 //!
@@ -21,9 +25,10 @@
 //! | Bytes | Field |
 //! |---|---|
 //! | 2 | partition |
-//! | 4 | offset within the Kafka batch |
+//! | 4, 8 | topic partition, offset |
 //! | 8 | timestamp in milliseconds |
-//! | 1 | 0 for a call, 1 for a record that could not be decoded |
+//! | 1 | 0 for a call, 1 for a record that could not be decoded, 2 for a call to another procedure |
+//! | 0 or 2 | the ID of that procedure |
 //! | 4, n | parameter set or error message |
 //! | 4, n | key |
 //! | 4, n | value |
@@ -32,6 +37,7 @@
 //! Integers are little-endian. A length of -1 means null.
 
 use crate::call::PartitionId;
+use tollgate_registry::registry::ProcedureId;
 
 /// The header that precedes the records of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,13 +56,14 @@ pub struct IngestHeader<'a> {
     pub dead_letters: Option<i64>,
     /// Whether to redact card numbers in the keys, values and headers of dead letters.
     pub redacts_records: bool,
+    pub is_import: bool,
     pub topic_name: &'a str,
 }
 
 impl IngestHeader<'_> {
     /// Adds a record to the routing hash. The hash is stored, so its function (FNV-1a) must not change.
     pub fn route(&mut self, record: &IngestRecord<'_>) {
-        for word in [record.offset_delta.cast_unsigned(), u32::from(record.partition)] {
+        for word in [record.offset as u32, u32::from(record.partition)] {
             self.routing = (self.routing ^ word).wrapping_mul(0x0100_0193);
         }
     }
@@ -67,8 +74,10 @@ impl IngestHeader<'_> {
 pub struct IngestRecord<'a> {
     /// The partition that owns the record. It deduplicates the record and stores its dead letter, if any.
     pub partition: PartitionId,
-    /// The record's offset within the Kafka batch.
-    pub offset_delta: i32,
+    /// The topic partition.
+    pub part: i32,
+    /// The offset within the Kafka batch, or within the topic partition if the record is imported.
+    pub offset: i64,
     pub timestamp_ms: i64,
     pub call: IngestCall<'a>,
     pub key: Option<&'a [u8]>,
@@ -81,17 +90,20 @@ pub struct IngestRecord<'a> {
 /// The result of decoding a record as a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IngestCall<'a> {
-    /// The parameter set.
+    /// The parameter set for the batch's procedure.
     Parameters(&'a [u8]),
+    /// Another procedure and its parameters.
+    Other(ProcedureId, &'a [u8]),
     /// The reason the record could not be decoded.
     Unreadable(&'a str),
 }
 
 impl<'a> IngestCall<'a> {
+    /// Returns the parameters if the call is to the batch's procedure.
     pub(crate) fn parameters(self) -> Option<&'a [u8]> {
         match self {
             IngestCall::Parameters(parameters) => Some(parameters),
-            IngestCall::Unreadable(_) => None,
+            IngestCall::Other(..) | IngestCall::Unreadable(_) => None,
         }
     }
 }
@@ -115,6 +127,7 @@ impl IngestWriter {
         bytes.extend_from_slice(&header.home.to_le_bytes());
         bytes.extend_from_slice(&header.dead_letters.unwrap_or(-1).to_le_bytes());
         bytes.push(header.redacts_records.into());
+        bytes.push(header.is_import.into());
         bytes.extend_from_slice(&(header.topic_name.len() as u16).to_le_bytes());
         bytes.extend_from_slice(header.topic_name.as_bytes());
 
@@ -130,7 +143,8 @@ impl IngestWriter {
         self.records += 1;
         let out = &mut self.bytes;
         out.extend_from_slice(&record.partition.to_le_bytes());
-        out.extend_from_slice(&record.offset_delta.to_le_bytes());
+        out.extend_from_slice(&record.part.to_le_bytes());
+        out.extend_from_slice(&record.offset.to_le_bytes());
         out.extend_from_slice(&record.timestamp_ms.to_le_bytes());
 
         match record.call {
@@ -141,6 +155,11 @@ impl IngestWriter {
             IngestCall::Unreadable(reason) => {
                 out.push(1);
                 put(out, Some(reason.as_bytes()));
+            }
+            IngestCall::Other(procedure, parameters) => {
+                out.push(2);
+                out.extend_from_slice(&procedure.to_le_bytes());
+                put(out, Some(parameters));
             }
         }
 
@@ -176,6 +195,7 @@ impl<'a> IngestReader<'a> {
             home: PartitionId::from_le_bytes(reader.read_array()),
             dead_letters: Some(i64::from_le_bytes(reader.read_array())).filter(|&topic| topic >= 0),
             redacts_records: reader.read_array::<1>() == [1],
+            is_import: reader.read_array::<1>() == [1],
             topic_name: "",
         };
 
@@ -227,18 +247,23 @@ impl<'a> Iterator for IngestReader<'a> {
         }
 
         let partition = PartitionId::from_le_bytes(self.read_array());
-        let offset_delta = i32::from_le_bytes(self.read_array());
+        let part = i32::from_le_bytes(self.read_array());
+        let offset = i64::from_le_bytes(self.read_array());
         let timestamp_ms = i64::from_le_bytes(self.read_array());
         let [kind] = self.read_array();
+        let procedure = (kind == 2).then(|| ProcedureId::from_le_bytes(self.read_array()));
         let payload = self.read_nullable().expect("the payload is never null");
-        let call =
-            if kind == 0 { IngestCall::Parameters(payload) } else { IngestCall::Unreadable(text(payload)) };
+        let call = match procedure {
+            Some(procedure) => IngestCall::Other(procedure, payload),
+            None if kind == 0 => IngestCall::Parameters(payload),
+            None => IngestCall::Unreadable(text(payload)),
+        };
 
         let key = self.read_nullable();
         let value = self.read_nullable();
         let headers = self.read_nullable().expect("the header list is never null");
 
-        Some(IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers })
+        Some(IngestRecord { partition, part, offset, timestamp_ms, call, key, value, headers })
     }
 }
 
@@ -259,6 +284,7 @@ mod tests {
             home: 258,
             dead_letters: None,
             redacts_records: true,
+            is_import: true,
             topic_name: "RECHARGE",
         };
 
@@ -271,7 +297,8 @@ mod tests {
         let records = [
             IngestRecord {
                 partition: 0,
-                offset_delta: 1,
+                part: 3,
+                offset: 1,
                 timestamp_ms: 5,
                 call: IngestCall::Parameters(b"set"),
                 key: None,
@@ -280,7 +307,8 @@ mod tests {
             },
             IngestRecord {
                 partition: 259,
-                offset_delta: 8,
+                part: 4,
+                offset: 1 << 40,
                 timestamp_ms: -1,
                 call: IngestCall::Unreadable("no number"),
                 key: Some(b""),
@@ -289,11 +317,14 @@ mod tests {
             },
         ];
 
+        let other = IngestRecord { call: IngestCall::Other(700, b"set"), ..records[0] };
+        let records = [records[0], other, records[1]];
+
         let mut writer = IngestWriter::new(&header);
         for record in &records {
             writer.push(record);
         }
-        assert_eq!(writer.records, 2);
+        assert_eq!(writer.records, 3);
 
         let (read, reader) = IngestReader::new(&writer.bytes);
         assert_eq!(read, header);

@@ -27,7 +27,10 @@ use std::{
 };
 use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::{PartitionSet, partitions::RoutedEvent, statistics::PendingStatistics};
-use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
+use tollgate_registry::{
+    Registry, SharedRegistry,
+    registry::{ProcedureId, RegisteredProcedure},
+};
 use tollgate_schema::ring::Ring;
 use tollgate_storage::Savepoint;
 
@@ -142,7 +145,7 @@ pub struct Job {
     /// The decisions of the current transaction.
     statistics: PendingStatistics,
     /// The outcomes of the records of the current ingest batch, which may still restart.
-    record_outcomes: Vec<CallOutcome>,
+    record_outcomes: Vec<(ProcedureId, CallOutcome)>,
 }
 
 impl Job {
@@ -296,7 +299,8 @@ impl Job {
                 // Another version of the policy may take the ID from another field.
                 let routed = work.routed.as_ref().filter(|(serial, _)| *serial == registered.serial);
                 let decision_id = routed.and_then(|(_, event)| event.decision_id);
-                let request = Request { registered, batch, call, scope: &scope, now_us, decision_id };
+                let request =
+                    Request { registered, batch, call, scope: &scope, now_us, decision_id, queued_us: None };
                 if let Some(since_us) = work.waiting_since_us {
                     self.build_windows(&request, work, since_us)?;
                 }
@@ -447,6 +451,8 @@ struct Request<'a> {
     now_us: i64,
     /// See [`RoutedEvent::decision_id`].
     decision_id: Option<[u8; 16]>,
+    /// The timestamp of the call's record, if it is imported.
+    queued_us: Option<i64>,
 }
 
 impl<'a> Request<'a> {

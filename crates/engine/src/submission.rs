@@ -3,7 +3,7 @@
 
 use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
-    ingest_batch::IngestReader,
+    ingest_batch::{IngestCall, IngestReader, IngestRecord},
 };
 use std::{
     collections::VecDeque,
@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_cluster::consensus::LeaderEpoch;
-use tollgate_procedures::{Footprint, PartitionSet, Procedure};
+use tollgate_procedures::{Footprint, PartitionSet, Procedure, procedure::Code};
 use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_schema::ring::Ring;
 
@@ -49,7 +49,9 @@ impl Submission {
         let footprints = batch.calls.iter().enumerate().filter_map(|(index, call)| {
             let registered = || registry.get(call.procedure);
             let keys = match (call.payload_kind, call.target) {
-                (PayloadKind::Ingest, Target::All) => ingest_keys(registered(), ring, batch.parameters(call)),
+                (PayloadKind::Ingest, Target::All) => {
+                    ingest_keys(registry, registered(), ring, batch.parameters(call))
+                }
                 (PayloadKind::Ingest, Target::Partition(_)) => None,
                 (PayloadKind::Parameters, Target::Partition(_)) if !is_tiered => None,
                 (PayloadKind::Parameters, _) => call_keys(registered(), ring, call, batch.parameters(call)),
@@ -80,35 +82,62 @@ fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, paramet
 }
 
 /// Combines the footprints of the records of a multi-partition ingest batch.
-fn ingest_keys(registered: &RegisteredProcedure, ring: &Ring, bytes: &[u8]) -> Option<Keys> {
+fn ingest_keys(
+    registry: &Registry,
+    registered: &RegisteredProcedure,
+    ring: &Ring,
+    bytes: &[u8],
+) -> Option<Keys> {
     let (header, mut records) = IngestReader::new(bytes);
 
     // This key keeps the batches of a topic partition in order, even if their records are unrelated.
     let mut order = Footprint::default();
     order.add_in(header.home, (header.topic, header.part));
 
+    // The batches of an import are small. They keep their keys, so that they can wait for the disk unlocked.
     let all = PartitionSet::all(ring.partitions());
     let mut combined = order.clone();
-    let is_narrow = bytes.len() <= INGEST_BYTES_MAX
+    let is_narrow = (header.is_import || bytes.len() <= INGEST_BYTES_MAX)
         && records.all(|record| {
             // This partition stores the dead letter if the record fails.
             combined.partitions.insert(record.partition);
-            if let Some(parameters) = record.call.parameters() {
-                let Some(footprint) = footprint(&registered.procedure, ring, parameters) else {
-                    return false;
-                };
-                combined.partitions = combined.partitions.union(footprint.partitions);
-                combined.keys.extend(footprint.keys);
+            if let IngestCall::Unreadable(_) = record.call {
+                return true;
             }
-            combined.partitions != all
+
+            let Some(footprint) = record_footprint(registry, registered, ring, &record) else { return false };
+            combined.partitions = combined.partitions.union(footprint.partitions);
+            combined.keys.extend(footprint.keys);
+            header.is_import || combined.partitions != all
         });
 
     let footprint = if is_narrow { combined } else { Footprint { partitions: all, ..order } };
     Some(Keys { footprint, home: None, is_exclusive: !is_narrow, serial: registered.serial })
 }
 
+/// Returns the footprint of a record in a multi-partition batch for the procedure `registered`.
+pub(crate) fn record_footprint(
+    registry: &Registry,
+    registered: &RegisteredProcedure,
+    ring: &Ring,
+    record: &IngestRecord<'_>,
+) -> Option<Footprint> {
+    let (procedure, parameters) = match record.call {
+        IngestCall::Parameters(parameters) => (&registered.procedure, parameters),
+        IngestCall::Other(procedure, parameters) => (&registry.get(procedure).procedure, parameters),
+        IngestCall::Unreadable(_) => return None,
+    };
+
+    match procedure.code {
+        Code::Single(_) => {
+            Some(Footprint { partitions: PartitionSet::one(record.partition), ..Footprint::default() })
+        }
+        Code::Multi(_) => footprint(procedure, ring, parameters),
+    }
+}
+
 /// Returns a call's footprint, unless the procedure has none, panics or returns an invalid one.
-pub(crate) fn footprint(procedure: &Procedure, ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
+fn footprint(procedure: &Procedure, ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
     let code = procedure.footprint.as_ref()?;
     let footprint = catch_unwind(AssertUnwindSafe(|| code(ring, parameters))).ok()??;
     let is_valid = footprint.partitions.is_subset(PartitionSet::all(ring.partitions()));

@@ -4,7 +4,7 @@
 //! In reading order:
 //! - `progress` and `retry` decide what to resend and when to give up. They perform no I/O.
 //! - `calls` and `partition_export` export one partition's rows. `dead_letters` handles rejected rows.
-//! - `target` and `topics` access the external cluster.
+//! - `target` and `topics` access the external cluster, and [`client_properties`] validates their settings.
 //! - `at_least_once` and `exactly_once` (with `checkpoint`) implement the two delivery guarantees.
 //! - `error`: the failures that interrupt an export. [`stats`]: the status shown to operators.
 //! - `lake` exports to Parquet files instead of Kafka.
@@ -16,6 +16,7 @@
 mod at_least_once;
 mod calls;
 mod checkpoint;
+pub mod client_properties;
 mod dead_letters;
 mod error;
 mod exactly_once;
@@ -61,7 +62,7 @@ pub fn check_features(export: &ExportConfig) -> Result<()> {
     match &export.to {
         Some(StorageLocation::Bucket(location)) => tollgate_backup::object_storage::check_features(location)
             .with_context(|| format!("export {}", export.name)),
-        _ => target::check_features(export),
+        _ => client_properties::check_features(&format!("export {}", export.name), &target::config(export)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Access to the target Kafka cluster: client configuration, delivery reports and topic creation.
 
-use crate::{calls::Caller, error::ExportError};
+use crate::{calls::Caller, client_properties, error::ExportError};
 use parking_lot::Mutex;
 use rdkafka::{
     ClientConfig, ClientContext,
@@ -114,43 +114,9 @@ pub(crate) fn transactional_config(export: &ExportConfig, rows: usize, id: &str)
     config
 }
 
-/// Returns whether librdkafka was built with OpenSSL, which it needs for TLS, SCRAM and OAUTHBEARER.
-fn has_openssl() -> bool {
-    let features =
-        ClientConfig::new().create_native_config().and_then(|config| config.get("builtin.features"));
-    features.is_ok_and(|features| features.split(',').any(|feature| feature == "ssl"))
-}
-
-/// Rejects properties that require a Cargo feature that this build lacks.
-pub(crate) fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
-    for (property, value) in &export.properties {
-        let value = value.to_ascii_uppercase();
-        let needs_openssl = match property.as_str() {
-            "security.protocol" => value.ends_with("SSL"),
-            "sasl.mechanism" | "sasl.mechanisms" => value.starts_with("SCRAM") || value == "OAUTHBEARER",
-            other => other.split('.').any(|part| part == "ssl" || part == "oauthbearer"),
-        };
-
-        anyhow::ensure!(
-            !needs_openssl || has_openssl(),
-            "export {}: properties: {property}: the Kafka client in this build does not support TLS, SCRAM \
-             or OAUTHBEARER; rebuild with `--features kafka-tls` or install a release package",
-            export.name
-        );
-    }
-
-    Ok(())
-}
-
 /// Validates the export's properties with librdkafka. The error names the invalid property.
 pub(crate) fn check(export: &ExportConfig) -> anyhow::Result<()> {
-    check_features(export)?;
-    producer_config(export, 1).create_native_config().map(drop).map_err(|error| match error {
-        KafkaError::ClientConfig(_, reason, property, _) => {
-            anyhow::anyhow!("export {}: properties: {property}: {reason}", export.name)
-        }
-        other => anyhow::anyhow!("export {}: properties: {other}", export.name),
-    })
+    client_properties::check(&format!("export {}", export.name), &producer_config(export, 1))
 }
 
 pub(crate) fn producer(config: &ClientConfig) -> Result<Producer, ExportError> {
@@ -223,6 +189,7 @@ pub(crate) fn partition_count<C: ClientContext>(client: &Client<C>, topic: &str)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use client_properties::has_openssl;
     use tollgate_config::Config;
 
     #[test]

@@ -32,6 +32,9 @@ pub fn system_procedures() -> Vec<Procedure> {
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
         with_footprint(policies, labels::label, labels::footprint),
+        with_footprint(policies, labels::label_one, |policies, ring, call| {
+            labels::footprint(policies, ring, call.into())
+        }),
         with_footprint(policies, ledgers::statement, |policies, ring, call| {
             call.holding.footprint(policies, ring)
         })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
 use tollgate_export::{stats::ExportStats, webhooks::WebhookService};
+use tollgate_import::Imports;
 use tollgate_node::{
     calls::{
         change_control::ChangeControl, latency::Latency, request::RequestResources, router::CallRouter,
@@ -130,6 +131,7 @@ pub(super) struct Services {
     pub(super) sql: Arc<SqlService>,
     pub(super) rules: Arc<RulesService>,
     pub(super) status: Arc<StatusSource>,
+    pub(super) imports: Arc<Imports>,
     pub(super) export_stats: Arc<ExportStats>,
     pub(super) webhooks: Arc<WebhookService>,
 }
@@ -179,6 +181,7 @@ impl Services {
             drift: Default::default(),
         });
 
+        let imports = Arc::new(Imports::new(&core.config.import, &core.router, &schemas));
         let export_stats = Arc::new(ExportStats::default());
         let status = Arc::new(StatusSource {
             health: health_monitor(core),
@@ -191,6 +194,7 @@ impl Services {
             latency: latency.clone(),
             short_procedures: core.short_procedures.clone(),
             high_watermarks: core.high_watermarks.clone(),
+            imports: imports.clone(),
             exports: export_stats.clone(),
             tracer: tracer.clone(),
             ports: ports.clone(),
@@ -209,6 +213,7 @@ impl Services {
             sql,
             rules,
             status,
+            imports,
             export_stats,
             webhooks,
         })

@@ -108,6 +108,7 @@ pub(super) fn http_admin(
     consumer_lag: Arc<dyn ConsumerLagSource>,
 ) -> Arc<AdminContext> {
     Arc::new(AdminContext {
+        imports: services.imports.clone(),
         webhooks: services.webhooks.clone(),
         identity: core.identity,
         config: core.config.clone(),

@@ -1,4 +1,5 @@
-//! Leader-only work: applying schemas, coordinating Kafka groups and topics, and running exports.
+//! Leader-only work: applying schemas, coordinating Kafka groups and topics, and running imports and
+//! exports.
 //!
 //! All of this state is stored in tables and is reloaded at the start of each leader epoch. Background work
 //! for rules is in `tollgate_services::rules::background`, and scheduled tasks are in `super::tasks`.
@@ -21,6 +22,7 @@ use tollgate_api_kafka::KafkaPort;
 use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
 use tollgate_export::{Exports, SourceNode};
+use tollgate_import::Imports;
 use tollgate_node::{
     calls::schema_change::breaking_changes,
     runtime::{replication::Leadership, thread::guarded},
@@ -44,6 +46,7 @@ pub(super) struct LeaderTasks {
     schemas: Arc<Schemas>,
     export_source: SourceNode,
     pub(super) kafka: Arc<KafkaPort>,
+    imports: Arc<Imports>,
     exports: Mutex<Option<Exports>>,
     /// Whether storing the file-based configuration failed in this leader epoch. If so, the node does not
     /// start a new epoch to retry.
@@ -117,6 +120,7 @@ impl LeaderTasks {
                 stats: services.export_stats.clone(),
             },
             core,
+            imports: services.imports.clone(),
             exports: Mutex::default(),
             is_config_rejected: AtomicBool::new(false),
             had_older_files: AtomicBool::new(false),
@@ -181,6 +185,11 @@ impl LeaderTasks {
             leader_epoch,
             "exports are stopped while this node is the leader",
             self.start_exports(),
+        )?;
+        self.tolerate(
+            leader_epoch,
+            "imports are stopped while this node is the leader",
+            self.imports.start(),
         )?;
         Ok(())
     }
@@ -311,6 +320,9 @@ impl LeaderTasks {
             tracing::info!("this node is no longer the leader");
             self.kafka.close();
 
+            // The threads end on their own, and their batches fail in another leader epoch.
+            drop(self.imports.stop());
+
             // Long calls would be rolled back anyway. Cancel them so that queued calls get a response.
             self.core.watchdog.cancel_long_calls(LEADER_CHANGED);
             if let Some(exports) = self.exports.lock().take() {
@@ -320,11 +332,15 @@ impl LeaderTasks {
         }
     }
 
-    /// Stops the exports and stores their offsets.
-    pub(super) fn stop_exports(&self, deadline: Instant) {
+    /// Stops the imports, and the exports after they have stored their offsets.
+    pub(super) fn stop(&self, deadline: Instant) {
+        let imports = self.imports.stop();
         let exports = self.exports.lock().take();
         if let Some(exports) = exports {
             exports.stop(deadline);
+        }
+        if let Some(imports) = imports {
+            imports.join(deadline);
         }
     }
 }

@@ -262,7 +262,7 @@ impl Node {
 
         threads.snapshots.request_stop();
         threads.watchdog.request_stop();
-        leader_tasks.stop_exports(clock::now() + SHUTDOWN_TIMEOUT);
+        leader_tasks.stop(clock::now() + SHUTDOWN_TIMEOUT);
 
         // Use a new deadline so that an unresponsive export cannot use up the time for the final sync.
         let deadline = clock::now() + SHUTDOWN_TIMEOUT;
@@ -305,6 +305,7 @@ fn configure_process(config: &Config) {
 
 /// Checks that this build has the Cargo features that the configuration requires.
 fn check_features(config: &Config) -> Result<()> {
+    config.import.iter().try_for_each(tollgate_import::check)?;
     config.export.iter().try_for_each(tollgate_export::check_features)?;
     tollgate_node::traces::check_features(&config.traces)
 }

@@ -54,6 +54,8 @@ message! {
         base_offset: i64,
         /// The log start offset.
         first_offset: i64,
+        /// The number of records whose calls failed, if the batch was for a procedure.
+        failed_records: u32,
     }
 }
 
@@ -293,7 +295,12 @@ fn append_once(tx: &mut Tx<'_>, call: LogAppend) -> Result<Appended, Abort> {
         }
     }
 
-    Ok(Appended { admission, base_offset, first_offset: bounds(tx, topic, part).first_offset })
+    Ok(Appended {
+        admission,
+        base_offset,
+        first_offset: bounds(tx, topic, part).first_offset,
+        failed_records: 0,
+    })
 }
 
 fn bounds(tx: &Tx<'_>, topic: i64, part: i32) -> LogBounds {

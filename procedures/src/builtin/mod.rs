@@ -4,7 +4,7 @@
 //! - [`logs`] and [`topics`]: the records and metadata of Kafka topics.
 //! - [`producers`]: deduplication for idempotent producers.
 //! - [`groups`]: consumer groups and their offsets.
-//! - [`exports`]: export positions.
+//! - [`exports`] and [`imports`]: their positions.
 //! - [`registry`]: the schema registry's change log.
 //! - [`task_times`]: the schedule state of tasks.
 //! - [`accounts`] and [`audit`]: users, roles and the audit log.
@@ -18,6 +18,7 @@ pub mod audit;
 pub mod data_key;
 pub mod exports;
 pub mod groups;
+pub mod imports;
 pub mod logs;
 pub mod producers;
 pub mod registry;
@@ -38,6 +39,7 @@ pub fn procedures() -> Vec<Procedure> {
         topics::procedures(),
         groups::procedures(),
         exports::procedures(),
+        imports::procedures(),
         registry::procedures(),
         accounts::procedures(),
         audit::procedures(),

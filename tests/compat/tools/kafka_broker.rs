@@ -45,7 +45,8 @@ impl KafkaBroker {
              log.dirs={}\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n\
              transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
              transaction.state.log.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n\
-             auto.create.topics.enable=false\n",
+             auto.create.topics.enable=false\nlog.cleaner.backoff.ms=200\n\
+             log.cleaner.dedupe.buffer.size=2097152\n",
             data.display()
         );
 
@@ -107,20 +108,28 @@ impl KafkaBroker {
         config.create().expect("cannot create a consumer")
     }
 
-    /// Creates a topic with the given configuration properties.
-    pub(crate) fn create_topic(&self, name: &str, partitions: i32, properties: &[(&str, &str)]) {
+    /// Runs requests with an admin client.
+    pub(crate) fn administer<T>(
+        &self,
+        requests: impl AsyncFnOnce(&AdminClient<DefaultClientContext>) -> T,
+    ) -> T {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.address.to_string());
-        let admin: AdminClient<DefaultClientContext> =
-            config.create().expect("cannot create an admin client");
-        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        let admin = config.create().expect("cannot create an admin client");
 
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("cannot create a runtime");
+        runtime.block_on(requests(&admin))
+    }
+
+    /// Creates a topic with the given configuration properties.
+    pub(crate) fn create_topic(&self, name: &str, partitions: i32, properties: &[(&str, &str)]) {
+        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         for (property, value) in properties {
             topic = topic.set(property, value);
         }
 
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("cannot create a runtime");
-        let results = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
+        let results =
+            self.administer(async |admin| admin.create_topics([&topic], &AdminOptions::new()).await);
         results.expect("the admin request failed")[0].as_ref().expect("cannot create the topic");
     }
 

@@ -3,6 +3,7 @@
 mod capacity;
 mod drift;
 mod exposition;
+mod imports;
 mod kafka;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,7 @@ fn render(
     }
 
     streams(&mut out, &status.storage);
+    imports::write(&mut out, &status.imports);
     exports(&mut out, &status.exports);
     webhooks::write(&mut out, webhooks);
     kafka::write(&mut out, lags);

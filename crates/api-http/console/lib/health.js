@@ -30,6 +30,7 @@ export function issuesOf(status) {
       critical("This node has corrupt data.", status.service.scrub.corruption),
     ...outageIssues(status),
     ...backupIssues(status.backup),
+    ...importIssues(status.imports),
     ...exportIssues(exportsOf(status.exports)),
   ];
   return all.filter(Boolean).sort((a, b) => b.isCritical - a.isCritical);
@@ -168,6 +169,34 @@ function backupIssues(backup) {
     error && critical(`No successful backup${since}.`, `Retrying automatically. Last error: ${error}.`),
     pruning_error && warning("Old backups could not be pruned.", `Last error: ${pruning_error}.`),
   ];
+}
+
+/** The lag from which a running import is reported. */
+const IMPORT_LAG_SECONDS = 60;
+
+export function importIssues(imports) {
+  const command = "tollgate import status";
+  const toIssues = ({ name, state, error, lag_records, lag_seconds, dead_letters }) => {
+    const subject = `Import ${name}`;
+    const cause = `Last error: ${error}.`;
+    return [
+      state === "stopped" && critical(`${subject} has stopped.`, cause, command),
+      state === "waiting" && critical(`${subject} has failed, and is retrying.`, cause, command),
+      state === "paused" &&
+        warning(`${subject} is paused.`, "Kafka holds its records.", `tollgate import resume ${name}`),
+      state === "running" && error && warning(`${subject} has a problem.`, cause, command),
+      state === "running" &&
+        lag_records > 0 &&
+        lag_seconds >= IMPORT_LAG_SECONDS &&
+        warning(`${subject} is ${plural(lag_records, "record")} behind.`, "It is catching up.", command),
+      dead_letters > 0 &&
+        warning(
+          `${subject}: ${plural(dead_letters, "record")} failed.`,
+          `The topic ${name}.errors has each with its reason.`,
+        ),
+    ];
+  };
+  return imports.flatMap(toIssues).filter(Boolean);
 }
 
 const STATES = ["running", "starting", "waiting", "stopped"];

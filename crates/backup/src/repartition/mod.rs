@@ -155,7 +155,7 @@ impl Mover<'_> {
                 self.route(name, |from, row| target_of(ring, table, from, row))
             }
             _ if self.catalog.is_replicated(id) => self.route(name, |_, _| 0),
-            "TOLLGATE_DECLARATIONS" => self.copy_to_all(name),
+            "TOLLGATE_DECLARATIONS" | "TOLLGATE_IMPORT_CLOCKS" => self.copy_to_all(name),
             "TOLLGATE_COUNTERS" => self.counters(table),
             "TOLLGATE_LAYOUTS" => self.each_row(name, |mover, _, _, row| {
                 let values = decode_row(table, row);
@@ -173,6 +173,8 @@ impl Mover<'_> {
             | "TOLLGATE_DATA_KEY"
             | "TOLLGATE_WEBHOOKS"
             | "TOLLGATE_DELIVERIES"
+            | "TOLLGATE_IMPORTS"
+            | "TOLLGATE_IMPORT_OFFSETS"
             | "TOLLGATE_MODELS"
             | "TOLLGATE_MODEL_CHUNKS" => self.route(name, |_, _| 0),
             "TOLLGATE_GROUPS" => self.route(name, |_, row| {

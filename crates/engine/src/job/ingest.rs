@@ -8,7 +8,7 @@ use super::{
     transaction::{Rollback, check_effect_bytes},
 };
 use crate::{
-    call::Target,
+    call::{Call, Target},
     ingest_batch::{IngestCall, IngestHeader, IngestReader, IngestRecord},
     partition::{
         CallOutcome,
@@ -20,6 +20,7 @@ use crate::{
 use tollgate_procedures::{
     Abort, Footprint, PartitionSet,
     builtin::producers::{self, Admission, NO_OFFSET},
+    procedure::Code,
     transaction::Decision,
 };
 use tollgate_storage::{RowPrefetch, WriteError};
@@ -51,12 +52,12 @@ impl Job {
         };
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
-            write_reply(&mut self.replies.bytes, call, rejection);
+            write_reply(&mut self.replies.bytes, call, rejection, 0);
             return Ok(());
         }
 
         if producers::is_torn(shares.iter().map(|(admission, _)| *admission)) {
-            write_reply(&mut self.replies.bytes, call, (Admission::Torn, NO_OFFSET));
+            write_reply(&mut self.replies.bytes, call, (Admission::Torn, NO_OFFSET), 0);
             return Ok(());
         }
 
@@ -70,12 +71,12 @@ impl Job {
         let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
         let mut narrow = Scope::default();
         let mut group = Vec::new();
+        let registry = self.registry.get_owned();
 
         loop {
             group.extend(records.by_ref().take(RowPrefetch::KEYS).map(|record| {
-                let parameters = record.call.parameters().filter(|_| is_multi);
-                let route = |parameters| submission::footprint(&registered.procedure, &self.ring, parameters);
-                (record, parameters.and_then(route))
+                let route = || submission::record_footprint(&registry, registered, &self.ring, &record);
+                (record, is_multi.then(route).flatten())
             }));
             if group.is_empty() {
                 break;
@@ -90,6 +91,18 @@ impl Job {
             prefetch_rows(upcoming, &self.partitions[..]);
 
             for (record, footprint) in group.drain(..) {
+                let registered = match record.call {
+                    IngestCall::Other(procedure, _) => registry.get(procedure),
+                    _ => registered,
+                };
+                let queued_us = header.is_import.then(|| record.timestamp_ms.saturating_mul(1000));
+
+                // In the batch of an import, a single-partition procedure runs in its record's partition.
+                let is_single = is_multi && matches!(registered.procedure.code, Code::Single(_));
+                let target = if is_single { Target::Partition(record.partition) } else { call.target };
+                let call = &Call { procedure: registered.id, target, ..call.clone() };
+                let request = &Request { registered, call, queued_us, ..*request };
+
                 if let Some(letter) = self.run_record(request, record, footprint.as_ref(), &mut narrow)? {
                     letters[share_of(record.partition)].push(letter);
                 }
@@ -107,7 +120,8 @@ impl Job {
             self.delegate(request, &header)?;
         }
 
-        write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)]);
+        let failed_records = letters.iter().map(Vec::len).sum::<usize>() as u32;
+        write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)], failed_records);
         Ok(())
     }
 
@@ -174,13 +188,17 @@ impl Job {
         narrow: &mut Scope,
     ) -> Result<Option<DeadLetter<'a>>, Rollback> {
         let parameters = match record.call {
-            IngestCall::Parameters(parameters) => parameters,
+            IngestCall::Parameters(parameters) | IngestCall::Other(_, parameters) => parameters,
             IngestCall::Unreadable(reason) => {
                 return Ok(Some(DeadLetter { record, reason: reason.to_string() }));
             }
         };
 
         let registered = request.registered;
+        if registered.is_retired() {
+            return Err(Abort::Unavailable("a record's procedure is being replaced".to_string()).into());
+        }
+
         let mut attempt = None;
 
         // Try the record's footprint first, so that its cost does not depend on the partition count.
@@ -211,7 +229,7 @@ impl Job {
             }
         };
 
-        self.record_outcomes.push(outcome);
+        self.record_outcomes.push((registered.id, outcome));
         Ok(letter)
     }
 

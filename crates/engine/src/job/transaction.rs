@@ -107,8 +107,8 @@ impl Job {
         }
 
         self.statistics.commit();
-        for &outcome in &self.record_outcomes {
-            self.counters.count(registered.id, outcome);
+        for &(procedure, outcome) in &self.record_outcomes {
+            self.counters.count(procedure, outcome);
         }
 
         self.round_bytes += effect_bytes;
@@ -313,6 +313,7 @@ impl Job {
                     .with_policies(&registered.callees)
                     .counting_in(&mut self.statistics);
                 tx.decision_id = request.decision_id;
+                tx.queued_us = request.queued_us;
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
                 let policy_decisions = tx.policy_decisions;
@@ -340,6 +341,7 @@ impl Job {
                     .with_policies(&registered.callees)
                     .counting_in(&mut self.statistics);
                 tx.decision_id = request.decision_id;
+                tx.queued_us = request.queued_us;
                 let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 (outcome, tx.decision(), tx.policy_decisions)
             }

@@ -59,10 +59,15 @@ impl<'a> DeadLetter<'a> {
 }
 
 /// Appends the response frame for an ingest batch to `out`.
-pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offset): (Admission, i64)) {
+pub(crate) fn write_reply(
+    out: &mut Vec<u8>,
+    call: &Call,
+    (admission, base_offset): (Admission, i64),
+    failed_records: u32,
+) {
     let start = response::begin_success(out);
     let mut results = Results::new(out);
-    results.message(&Appended { admission, base_offset, first_offset: 0 });
+    results.message(&Appended { admission, base_offset, first_offset: 0, failed_records });
     let tables = results.tables();
     response::end_success(out, start, call.handle, tables);
 }
@@ -102,7 +107,7 @@ impl Partition {
         let mut base_offset = NO_OFFSET;
 
         // The records ran as calls and are not stored, but the producer still expects offsets for them.
-        if header.home == id {
+        if header.home == id && !header.is_import {
             base_offset = logs::advance(&mut tx, log, header.count, 0)?;
             logs::discard_records(&mut tx, log)?;
         }
@@ -120,7 +125,7 @@ impl Partition {
 
 /// Appends records to the dead-letter topic. Each keeps its key, value and headers, and gains the headers
 /// `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its offset within the
-/// batch). A record in which a card number has been redacted also gains `tollgate.redacted`.
+/// batch) or, if it is imported, `tollgate.offset`. A record in which a card number has been redacted also gains `tollgate.redacted`.
 fn write_dead_letters(
     tx: &mut Tx<'_>,
     header: &IngestHeader<'_>,
@@ -130,8 +135,8 @@ fn write_dead_letters(
     let mut writer = BatchWriter::new();
     let mut max_time_ms = i64::MIN;
     for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
-        let part = header.part.to_string();
-        let delta = record.offset_delta.to_string();
+        let part = record.part.to_string();
+        let offset = record.offset.to_string();
         let reason = redact::record(reason.as_bytes());
         let reason = String::from_utf8_lossy(&reason);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
@@ -149,7 +154,8 @@ fn write_dead_letters(
         headers.push(("tollgate.error", Some(reason.as_bytes())));
         headers.push(("tollgate.topic", Some(header.topic_name.as_bytes())));
         headers.push(("tollgate.partition", Some(part.as_bytes())));
-        headers.push(("tollgate.record", Some(delta.as_bytes())));
+        let offset_header = if header.is_import { "tollgate.offset" } else { "tollgate.record" };
+        headers.push((offset_header, Some(offset.as_bytes())));
 
         // A timestamp in the future would block retention for all later dead letters.
         let timestamp_ms = record.timestamp_ms.min(tx.now_us() / 1000);

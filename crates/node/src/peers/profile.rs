@@ -121,6 +121,10 @@ impl DataSettings {
             )
         });
 
+        let imports = config.import.iter().map(|import| {
+            (&import.name, &import.topic, import.target(), import.format, import.start, &import.options)
+        });
+
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
         let parts = [
             ("partitions", config.partitions.to_string()),
@@ -130,6 +134,7 @@ impl DataSettings {
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("limits.webhook_backlog_rows", config.limits.webhook_backlog_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
+            ("[[import]]", format!("{:?}", imports.collect::<Vec<_>>())),
             ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),
             ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),

@@ -57,19 +57,25 @@ pub(crate) fn check_event(
     event_table: &EventTable,
     trigger: &Trigger,
     parameters: &[u8],
+    queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
-    resolve_time(event_table, &mut read_event(event_table, trigger, parameters, now_us, Vec::new())?, now_us)
+    let mut event = read_event(event_table, trigger, parameters, now_us, Vec::new())?;
+    resolve_time(event_table, &mut event, queued_us, now_us)
 }
 
 /// Applies the policy's time bounds to a new event. A retry gets its stored decision at any age.
 pub(crate) fn resolve_time(
     event_table: &EventTable,
     event: &mut Event,
+    queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
     let time = event_table.time;
-    let at_us = event_table.time_bounds.resolve(event.at_us, now_us);
+    let at_us = match queued_us {
+        Some(queued_us) => event_table.time_bounds.resolve_queued(event.at_us, queued_us, now_us),
+        None => event_table.time_bounds.resolve(event.at_us, now_us),
+    };
     event.at_us = at_us.map_err(|reason| ParameterError::value(&event_table.names[time], time, reason))?;
     event.values[time] = Value::Timestamp(event.at_us);
     Ok(())

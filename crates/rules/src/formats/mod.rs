@@ -88,6 +88,7 @@ impl Message<'_> {
         &self,
         policy: &Policy,
         key: Option<&TokenKey>,
+        queued_us: Option<i64>,
         now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
         debug_assert!(!self.events.is_empty(), "a message has at least one event");
@@ -106,7 +107,7 @@ impl Message<'_> {
 
             let event =
                 prepare::parameters(&policy.event, &policy.trigger, key, event).map_err(with_number)?;
-            event_parameters::check_event(&policy.event, &policy.trigger, &event, now_us)
+            event_parameters::check_event(&policy.event, &policy.trigger, &event, queued_us, now_us)
                 .map_err(with_number)?;
             Ok(event)
         };

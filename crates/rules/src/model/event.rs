@@ -140,7 +140,7 @@ impl EventTable {
 
     /// Checks the timestamp of a historical event, which can have any age.
     pub fn check_past_time(&self, at_us: i64, now_us: i64) -> Result<(), ValueError> {
-        TimeBounds { mode: TimeMode::Replay, ..self.time_bounds }.resolve(at_us, now_us).map(drop)
+        self.time_bounds.at_any_age().resolve(at_us, now_us).map(drop)
     }
 
     /// Returns the name under which a file of past events can hold the original action.

@@ -51,6 +51,20 @@ impl Default for TimeBounds {
 }
 
 impl TimeBounds {
+    /// Like [`TimeBounds::resolve`] for an event that has waited in a queue since `queued_us`. No age is
+    /// too old, because the wait is not the sender's doing.
+    pub(crate) fn resolve_queued(&self, at_us: i64, queued_us: i64, now_us: i64) -> Result<i64, ValueError> {
+        match self.mode {
+            TimeMode::Any => Ok(at_us),
+            TimeMode::Arrival => self.at_any_age().resolve(at_us, now_us).map(|_| queued_us),
+            TimeMode::Event | TimeMode::Replay => self.at_any_age().resolve(at_us, now_us),
+        }
+    }
+
+    pub(crate) fn at_any_age(&self) -> TimeBounds {
+        TimeBounds { mode: TimeMode::Replay, ..*self }
+    }
+
     /// Returns the timestamp at which to evaluate an event that is dated `at_us` and arrives at `now_us`.
     ///
     /// # Errors

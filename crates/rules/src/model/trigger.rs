@@ -101,6 +101,7 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/entities",
     "/api/v1/webhooks",
     "/api/v1/exports",
+    "/api/v1/imports",
     "/api/v1/health",
     "/api/v1/status",
     "/api/v1/cluster",

@@ -138,7 +138,7 @@ impl PolicyCallee {
         mut values: Vec<Value>,
     ) -> Result<Event, Abort> {
         let Policy { event: event_table, trigger, .. } = &*self.policy;
-        let now_us = tx.decision_time_us();
+        let now_us = tx.queued_us().unwrap_or_else(|| tx.decision_time_us());
 
         values.clear();
         match event {

@@ -80,7 +80,7 @@ pub(super) fn procedure_code(
                 &shared.trigger,
                 parameters,
                 tx.decision_id(),
-                tx.now_us(),
+                tx.queued_us().unwrap_or_else(|| tx.now_us()),
                 values,
             )?;
             work(&shared, tx, event, buffers, results)
@@ -154,16 +154,17 @@ pub(super) fn decide<'p, T>(
     buffers: &mut Buffers,
     respond: impl FnOnce(&IdentifiedDecision<'p>, bool, &mut String) -> T,
 ) -> Result<T, Abort> {
+    let queued_us = tx.queued_us();
     let partitions = Partitions::of(tx, &policy.sources);
     let now_us = partitions.now_us;
     let home = home_partition(&policy.event, &partitions, &event)?;
 
     // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
-    if let Some(earlier) = check_retry(policy, &partitions, home, &event)? {
+    if let Some(earlier) = check_retry(policy, &partitions, home, &event, queued_us.unwrap_or(now_us))? {
         return Ok(respond(&earlier, true, &mut buffers.text));
     }
 
-    event_parameters::resolve_time(&policy.event, &mut event, now_us)?;
+    event_parameters::resolve_time(&policy.event, &mut event, queued_us, now_us)?;
     let id = event.id.or_else(|| policy.event.result_columns.is_none().then(|| new_id(policy, tx, home)));
 
     // Evaluate before writing, so that the event does not appear in its own history.
@@ -236,6 +237,7 @@ pub(super) fn check_retry(
     partitions: &Partitions<'_, '_>,
     home: usize,
     event: &Event,
+    arrival_us: i64,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let Some((id, position)) = event.id.zip(policy.event.id) else { return Ok(None) };
     let candidates = decision_ids::locate(policy, partitions, &id);
@@ -258,7 +260,7 @@ pub(super) fn check_retry(
     }
 
     let Some(earlier) = found.transpose()? else { return Ok(None) };
-    let decision = previous_decision(&policy.event, event, earlier, partitions.now_us)?;
+    let decision = previous_decision(&policy.event, event, earlier, arrival_us)?;
     Ok(Some(Box::new(IdentifiedDecision { id, decision })))
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     let (kind, code) = decide::procedure_code(policy, |policy, mut tx, event, _, results| {
         let partitions = Partitions::of(&mut tx, &policy.sources);
         let home = decide::home_partition(&policy.event, &partitions, &event)?;
-        let stored = decide::check_retry(policy, &partitions, home, &event)?;
+        let stored = decide::check_retry(policy, &partitions, home, &event, partitions.now_us)?;
         respond(policy, partitions.stores_for(home, &partitions.held_stores()), event, stored, results)
     });
 
@@ -67,7 +67,7 @@ fn respond(
     let decision = match stored {
         Some(stored) => stored.decision,
         None => {
-            event_parameters::resolve_time(&policy.event, &mut event, stores.now_us)?;
+            event_parameters::resolve_time(&policy.event, &mut event, None, stores.now_us)?;
             decide::assess(policy, stores, event, &mut Positions::new(), &mut Buffers::default())?
         }
     };

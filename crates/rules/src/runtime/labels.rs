@@ -150,6 +150,31 @@ system_call! {
     }
 }
 
+system_call! {
+    /// Labels one event, and fails unless exactly one has the ID.
+    LabelEvent("@LabelEvent") -> () {
+        policy: PolicyName,
+        label: EventLabel,
+    }
+}
+
+impl From<LabelEvent> for Label {
+    fn from(LabelEvent { policy, label }: LabelEvent) -> Label {
+        Label { policy, column: None, labels: vec![label] }
+    }
+}
+
+pub(crate) fn label_one(policies: &Policies, tx: &mut MultiTx<'_>, call: LabelEvent) -> Result<(), Abort> {
+    let report = label(policies, tx, call.into())?;
+    match (report.unknown.first(), report.ambiguous.first()) {
+        (Some(id), _) => {
+            Err(Abort::user(format!("no event has the ID {id}; it may have expired or not yet arrived")))
+        }
+        (_, Some(id)) => Err(Abort::user(format!("{id}: {AMBIGUOUS}"))),
+        (None, None) => Ok(()),
+    }
+}
+
 /// Returns the partitions in which the search for the events starts.
 pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option<Footprint> {
     let policy = policies.find(&call.policy).ok().filter(|policy| policy.event.id.is_some())?;

@@ -10,6 +10,7 @@ pub mod consumer_lag;
 pub mod exports;
 pub mod historical_packs;
 pub mod identity;
+pub mod imports;
 pub mod node_status;
 pub mod service;
 pub(crate) mod snapshot_cache;

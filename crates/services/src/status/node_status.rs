@@ -8,6 +8,7 @@ use super::{
     calls::CallStatus,
     capacity::{CapacityStatus, Growth},
     exports::{ExportStatusSource, PartitionExportStatus},
+    imports::{ImportStatus, ImportStatusSource},
     service::{HealthMonitor, ServiceStatus},
     storage::StorageStatus,
 };
@@ -49,6 +50,7 @@ pub struct StatusSource {
     pub latency: Arc<Latency>,
     pub short_procedures: Arc<ShortProcedures>,
     pub high_watermarks: Arc<HighWatermarks>,
+    pub imports: Arc<dyn ImportStatusSource>,
     pub exports: Arc<dyn ExportStatusSource>,
     /// `None` if tracing is off.
     pub tracer: Option<Arc<Tracer>>,
@@ -91,6 +93,8 @@ pub struct NodeStatus {
     pub capacity: CapacityStatus,
     /// The deployments that wait for indexes or entity copies. Empty on followers.
     pub deployments: Vec<DeploymentProgress>,
+    /// One entry per import. Empty on followers.
+    pub imports: Vec<ImportStatus>,
     /// One entry per export, stream and partition. Empty on followers.
     pub exports: Vec<PartitionExportStatus>,
     /// The continuous backup status. Present only on a leader with `[backup]` configured.
@@ -204,6 +208,7 @@ impl NodeStatus {
             storage: StorageStatus::gather(&source.board, &source.router),
             disk_tier,
             capacity: CapacityStatus::gather(&source.process, &disk_tier),
+            imports: source.imports.status(),
             exports: match source.replication.leadership().leader_epoch {
                 Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),

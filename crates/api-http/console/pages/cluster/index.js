@@ -12,14 +12,15 @@ import { OperationButton } from "./operations.js";
 import { Calls, KeyFigures, LargestTables, RecentEvents, StorageTiers } from "./statistics.js";
 
 /**
- * Fetches this node's status, plus the export status if another node is the leader. Exports run only on the
- * leader, so that request is skipped when there is none and cannot block the page during an outage.
+ * Fetches this node's status, plus that of imports and exports if another node is the leader. They run only on
+ * the leader, so the requests are skipped when there is none and cannot block the page during an outage.
  */
 async function readStatus() {
   const status = await get("/api/v1/status");
   const [, ...others] = status.cluster?.nodes ?? [];
   if (!others.some((node) => node.role === "leader" && node.is_alive)) return status;
-  return { ...status, ...(await get("/api/v1/exports").catch(() => null)) };
+  const fromLeader = ["/api/v1/imports", "/api/v1/exports"].map((path) => get(path).catch(() => null));
+  return Object.assign(status, ...(await Promise.all(fromLeader)));
 }
 
 /** Returns the tone and text of the health badge, and a one-line summary. */

@@ -1,9 +1,9 @@
-// The streams page: stream sizes and export progress.
+// The streams page: stream sizes, and the progress of imports and exports.
 
 import { Async, Badge, Card, Command, Empty, PageHeader, Table } from "../../components/index.js";
 import { IssueList } from "../../components/issue-list.js";
 import { count, plural } from "../../lib/format.js";
-import { exportIssues, exportsOf } from "../../lib/health.js";
+import { exportIssues, exportsOf, importIssues } from "../../lib/health.js";
 import { useQuery } from "../../lib/hooks.js";
 import { get } from "../../lib/http.js";
 import { consoleUrl } from "../../lib/links.js";
@@ -11,8 +11,9 @@ import { hasPermission } from "../../lib/session.js";
 import { html } from "../../vendor/preact.js";
 import { Stream, rowsRetained, rowsWritten } from "./stream.js";
 
-const EXPORT_TONES = { running: "success", waiting: "warning", stopped: "danger" };
+const STATE_TONES = { running: "success", waiting: "warning", stopped: "danger" };
 
+const stateBadge = ({ state }) => html`<${Badge} tone=${STATE_TONES[state]}>${state}<//>`;
 const streamUrl = (name) => consoleUrl(["streams", name]);
 const streamLink = (name) => html`<a href=${streamUrl(name)}>${name}</a>`;
 
@@ -29,6 +30,16 @@ const STREAM_COLUMNS = [
   { header: "Rows retained", numeric: true, cell: (stream) => count(rowsRetained(stream)) },
 ];
 
+const IMPORT_COLUMNS = [
+  { header: "Import", rowHeader: true, cell: (item) => item.name },
+  { header: "Topic", cell: (item) => item.topic },
+  { header: "Target", cell: (item) => item.target },
+  { header: "Status", cell: stateBadge },
+  { header: "Consumed", numeric: true, cell: (item) => count(item.records) },
+  { header: "Lag", numeric: true, cell: ({ lag_records: lag }) => (lag === null ? "–" : count(lag)) },
+  { header: "Dead letters", numeric: true, cell: (item) => count(item.dead_letters) },
+];
+
 const EXPORT_COLUMNS = [
   { header: "Export", rowHeader: true, cell: (item) => item.export },
   {
@@ -39,7 +50,7 @@ const EXPORT_COLUMNS = [
     header: "Destination",
     cell: ({ topic, files }) => [topic, files !== undefined && ` (${plural(files, "file")})`],
   },
-  { header: "Status", cell: ({ state }) => html`<${Badge} tone=${EXPORT_TONES[state]}>${state}<//>` },
+  { header: "Status", cell: stateBadge },
   { header: "Sent", numeric: true, cell: (item) => count(item.rows) },
   { header: "Lag", numeric: true, cell: (item) => count(item.lag_rows) },
   { header: "Dead letters", numeric: true, cell: (item) => count(item.dead_letters) },
@@ -47,11 +58,16 @@ const EXPORT_COLUMNS = [
 ];
 
 async function readAll() {
-  const [{ streams }, response] = await Promise.all([
+  const [{ streams }, imported, exported] = await Promise.all([
     get("/api/v1/streams"),
+    hasPermission("MONITOR") && get("/api/v1/imports"),
     hasPermission("MONITOR") && get("/api/v1/exports"),
   ]);
-  return { streams, exports: response ? exportsOf(response.exports) : null };
+  return {
+    streams,
+    imports: imported ? imported.imports : [],
+    exports: exported ? exportsOf(exported.exports) : null,
+  };
 }
 
 function StreamTable({ streams }) {
@@ -63,6 +79,12 @@ function StreamTable({ streams }) {
   return html`<${Card} title="Streams" subtitle=${summary} flush>
     <${Table} label="Streams" columns=${STREAM_COLUMNS} rows=${streams} empty=${empty}
       rowKey=${({ name }) => name} rowHref=${({ name }) => streamUrl(name)} />
+  <//>`;
+}
+
+function ImportTable({ imports }) {
+  return html`<${Card} title="Imports" flush actions=${html`<${Command} text="tollgate import status" />`}>
+    <${Table} label="Imports" columns=${IMPORT_COLUMNS} rows=${imports} />
   <//>`;
 }
 
@@ -78,7 +100,9 @@ function ExportTable({ exports }) {
 
 function AllStreams() {
   const query = useQuery(readAll, [], { pollMs: 1000 });
-  const content = ({ streams, exports }) => html`<${IssueList} issues=${exportIssues(exports ?? [])} />
+  const content = ({ streams, imports, exports }) => html`<${IssueList}
+      issues=${[...importIssues(imports), ...exportIssues(exports ?? [])]} />
+    ${imports.length > 0 && html`<${ImportTable} imports=${imports} />`}
     <${StreamTable} streams=${streams} />
     ${exports && html`<${ExportTable} exports=${exports} />`}`;
   return html`<${PageHeader} title="Streams and exports" /><${Async} query=${query}>${content}<//>`;

@@ -1,0 +1,285 @@
+//! Consumes topics of an external Kafka cluster on the leader, and applies each record exactly once.
+//!
+//! The offsets are rows of the database, and commit in the same transaction as the effects of their records
+//! (`tollgate_procedures::builtin::imports`). The brokers' copy of the offsets is only for lag monitors.
+//!
+//! In reading order:
+//! - `supervisor` runs one thread per import. It watches the topic and the stored state, and reports status.
+//! - `reader` runs while nothing prevents it, on a second thread. It consumes and applies batches of records.
+//! - `merge` orders the records of all partitions by time. It performs no I/O.
+//! - `target` converts records to calls.
+//! - `source` and `describe` access the external cluster.
+
+mod describe;
+mod error;
+mod merge;
+mod reader;
+mod source;
+mod supervisor;
+mod target;
+
+pub use error::ImportError;
+
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+use source::Source;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+    },
+    thread::JoinHandle,
+    time::Instant,
+};
+use supervisor::Supervisor;
+use tollgate_config::import::{ImportConfig, ImportTarget, Position};
+use tollgate_node::{
+    calls::{
+        CallError,
+        router::CallRouter,
+        system::{self, SystemCalls},
+    },
+    runtime::thread::join,
+};
+use tollgate_procedures::{
+    builtin::imports::{self, ImportClocksRetain, ImportRead, ImportUpdate, PartitionOffset},
+    system_call::SystemCall,
+};
+use tollgate_schema::suggest::did_you_mean;
+use tollgate_services::{
+    schema_registry::Schemas,
+    status::imports::{ImportState, ImportStatus, ImportStatusSource},
+};
+use tollgate_sys::stop::StopSignal;
+
+/// Validates the settings of an import that depend on this build, but not on the schema. An import waits for
+/// its target to be deployed.
+///
+/// # Errors
+///
+/// Returns an error that names the import and the invalid key.
+pub fn check(import: &ImportConfig) -> Result<()> {
+    let owner = format!("import {}", import.name);
+    target::options(import).with_context(|| format!("{owner}: options"))?;
+    tollgate_export::client_properties::check(&owner, &source::config(import))
+}
+
+/// The configured imports of a node.
+pub struct Imports {
+    all: Vec<Arc<Import>>,
+    router: Arc<CallRouter>,
+    /// The supervisors, while this node is the leader.
+    running: Mutex<Option<Supervisors>>,
+}
+
+/// The threads of one leader epoch.
+pub struct Supervisors {
+    stop: Arc<StopSignal>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+/// The destination of a seek.
+#[derive(Clone, Copy, Debug)]
+pub enum Seek {
+    /// Moves all partitions. This also accepts a topic that was recreated or renamed.
+    All(Position),
+    Partition(i32, Position),
+    Offset {
+        partition: i32,
+        offset: i64,
+    },
+}
+
+/// The state that the threads of one import share.
+struct Import {
+    config: ImportConfig,
+    router: Arc<CallRouter>,
+    schemas: Arc<Schemas>,
+    status: Mutex<ImportStatus>,
+    records: AtomicU64,
+    dead_letters: AtomicU64,
+    /// The time before which all records have been applied, or [`UNKNOWN_US`].
+    clock_us: Arc<AtomicI64>,
+    /// The clocks of the imports that this one must not overtake.
+    predecessors: Vec<Arc<AtomicI64>>,
+}
+
+/// The clock of an import that has yet to read a record or reach the end of its topic.
+const UNKNOWN_US: i64 = 0;
+
+/// The time by which labels trail the events of their policy, which covers the latency of fetching those.
+const LABEL_MARGIN_MS: i64 = 1_000;
+
+/// Returns whether `import` waits for `other`. A label would otherwise fail because its event is unknown.
+fn waits_for(import: &ImportConfig, other: &ImportConfig) -> bool {
+    match (import.target(), other.target()) {
+        (ImportTarget::Labels(labeled), ImportTarget::Policy(policy)) => labeled == policy,
+        (ImportTarget::Labels(_), ImportTarget::Procedure(_)) => true,
+        _ => import.after.contains(&other.name),
+    }
+}
+
+impl Import {
+    /// Returns the latest timestamp of the records that may be applied now.
+    fn limit_ms(&self, now_ms: i64) -> i64 {
+        let slowest_ms = self.predecessors.iter().map(|clock_us| clock_us.load(Relaxed) / 1000).min();
+        match (slowest_ms, self.config.target()) {
+            (Some(slowest_ms), ImportTarget::Labels(_)) => slowest_ms - LABEL_MARGIN_MS,
+            (Some(slowest_ms), _) if slowest_ms < now_ms - merge::BACKLOG_AGE_MS => slowest_ms,
+            _ => i64::MAX,
+        }
+    }
+
+    /// Runs a call on the stored positions. It is allowed while writes are rejected, so that an operator can
+    /// pause an import that has filled the memory.
+    async fn call<C: SystemCall>(&self, call: C) -> Result<C::Answer, CallError> {
+        SystemCalls::essential(&self.router).run_with(Some(imports::PARTITION), call).await
+    }
+
+    /// Returns an update that only begins a new epoch.
+    fn update(&self) -> ImportUpdate {
+        let name = self.config.name.clone();
+        ImportUpdate { name, expected_epoch: None, is_paused: None, topic: None, offsets: Vec::new() }
+    }
+
+    fn read(&self) -> ImportRead {
+        ImportRead { name: self.config.name.clone() }
+    }
+}
+
+impl Imports {
+    pub fn new(configured: &[ImportConfig], router: &Arc<CallRouter>, schemas: &Arc<Schemas>) -> Imports {
+        let clocks =
+            Vec::from_iter(configured.iter().map(|config| (config, Arc::new(AtomicI64::new(UNKNOWN_US)))));
+        let import = |(config, clock_us): &(&ImportConfig, Arc<AtomicI64>)| {
+            let predecessors = clocks.iter().filter(|(other, _)| waits_for(config, other));
+            let status = ImportStatus {
+                name: config.name.clone(),
+                topic: config.topic.clone(),
+                target: config.target().to_string(),
+                ..ImportStatus::default()
+            };
+
+            Arc::new(Import {
+                config: ImportConfig::clone(config),
+                router: router.clone(),
+                schemas: schemas.clone(),
+                status: Mutex::new(status),
+                records: AtomicU64::new(0),
+                dead_letters: AtomicU64::new(0),
+                clock_us: clock_us.clone(),
+                predecessors: predecessors.map(|(_, clock_us)| clock_us.clone()).collect(),
+            })
+        };
+
+        Imports {
+            all: clocks.iter().map(import).collect(),
+            router: router.clone(),
+            running: Mutex::default(),
+        }
+    }
+
+    /// Starts the imports. Call this when the node has become the leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a thread cannot be started.
+    pub fn start(&self) -> Result<()> {
+        // An import that is no longer configured must not delay expiry. If this fails, its clock expires.
+        let router = self.router.clone();
+        let names = Vec::from_iter(self.all.iter().map(|import| import.config.name.clone()));
+        tokio::spawn(async move {
+            let _ = system::call_each(&router, |_| ImportClocksRetain { names: names.clone() }).await;
+        });
+
+        let mut running = self.running.lock();
+        let supervisors = running.insert(Supervisors { stop: Arc::default(), threads: Vec::new() });
+        for import in &self.all {
+            let supervisor = Supervisor::new(import.clone(), supervisors.stop.clone());
+            let thread = std::thread::Builder::new().name("import".to_string());
+            let thread = thread.spawn(move || supervisor.run()).context("cannot start an import thread")?;
+            supervisors.threads.push(thread);
+        }
+
+        Ok(())
+    }
+
+    /// Asks the imports to stop, and returns their threads if they were running.
+    pub fn stop(&self) -> Option<Supervisors> {
+        self.running.lock().take().inspect(|supervisors| supervisors.stop.stop())
+    }
+
+    /// Pauses or resumes an import. No record is applied after a pause has returned.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the import is unknown or the change cannot be stored.
+    pub async fn set_paused(&self, name: &str, is_paused: bool) -> Result<(), ImportError> {
+        let import = self.find(name)?;
+        import.call(ImportUpdate { is_paused: Some(is_paused), ..import.update() }).await?;
+
+        import.status.lock().state = if is_paused { ImportState::Paused } else { ImportState::Starting };
+        Ok(())
+    }
+
+    /// Moves an import, and returns its new offsets. A paused import stays paused.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the import or the position does not exist, or if the brokers are unreachable.
+    pub async fn seek(&self, name: &str, seek: Seek) -> Result<Vec<PartitionOffset>, ImportError> {
+        let import = self.find(name)?.clone();
+        let stored = import.call(import.read()).await?;
+
+        let blocking = import.clone();
+        let resolve = move || {
+            let source = Source::connect(&blocking.config)?;
+            let topic = source.describe()?;
+            if !matches!(seek, Seek::All(_)) {
+                topic.check_identity(stored.topic.as_ref().ok_or(ImportError::NotStarted)?)?;
+            }
+
+            let offsets = source.resolve(&topic, seek)?;
+            Ok::<_, ImportError>((topic, offsets))
+        };
+        let (topic, offsets) =
+            tokio::task::spawn_blocking(resolve).await.map_err(|_| ImportError::Panicked)??;
+
+        let update =
+            ImportUpdate { topic: Some(topic.identity), offsets: offsets.clone(), ..import.update() };
+        import.call(update).await?;
+        import.clock_us.store(UNKNOWN_US, Relaxed);
+        Ok(offsets)
+    }
+
+    fn find(&self, name: &str) -> Result<&Arc<Import>, ImportError> {
+        self.all.iter().find(|import| import.config.name == name).ok_or_else(|| {
+            let hint = did_you_mean(name, self.all.iter().map(|import| import.config.name.as_str()));
+            ImportError::UnknownImport { name: name.to_string(), hint }
+        })
+    }
+}
+
+impl Supervisors {
+    /// Waits until `deadline` for the threads to close their clients.
+    pub fn join(self, deadline: Instant) {
+        for thread in self.threads {
+            join(thread, deadline);
+        }
+    }
+}
+
+impl ImportStatusSource for Imports {
+    fn status(&self) -> Vec<ImportStatus> {
+        if self.running.lock().is_none() {
+            return Vec::new();
+        }
+
+        let status = |import: &Arc<Import>| ImportStatus {
+            records: import.records.load(Relaxed),
+            dead_letters: import.dead_letters.load(Relaxed),
+            ..import.status.lock().clone()
+        };
+        self.all.iter().map(status).collect()
+    }
+}

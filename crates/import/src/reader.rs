@@ -1,0 +1,339 @@
+//! Consumes a topic from the stored offsets, and applies its records in batches.
+//!
+//! A reader never recovers from an error. Its supervisor starts another in a new epoch, which fences this
+//! one's batches and reads the offsets that did commit.
+
+use crate::{
+    Import, ImportError,
+    merge::{Merge, Polled},
+    source::{self, Errors},
+    target::{HOME, Target},
+};
+use rdkafka::{
+    Message, Offset, TopicPartitionList,
+    consumer::{BaseConsumer, Consumer, base_consumer::PartitionQueue},
+    error::{KafkaError, RDKafkaErrorCode as Code},
+    message::{BorrowedMessage, Headers},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    thread,
+    time::Duration,
+};
+use tokio::runtime::Runtime;
+use tollgate_engine::{
+    call,
+    ingest_batch::{IngestCall, IngestHeader, IngestWriter},
+};
+use tollgate_formats::topic_identity::{dead_letters_of, declared_id, number_of};
+use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn};
+use tollgate_procedures::{
+    builtin::imports::{self, ImportAdvance, PartitionOffset, StoredImport},
+    system_call::{Message as _, SystemCall},
+};
+use tollgate_services::records::{SourceRecord, UnknownSchema, encode_header};
+use tollgate_sys::clock;
+
+/// The limits on a batch, which is one transaction and so delays other calls while it runs.
+pub(crate) const BATCH_RECORDS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+
+/// The number of batches that are submitted together, and so can share a log write.
+const BATCHES_IN_FLIGHT_MAX: usize = 8;
+
+/// The interval at which an idle reader updates its clock and skips transaction markers.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A fetched record with its timestamp in milliseconds, which is never missing or in the future.
+type Record<'q> = (BorrowedMessage<'q>, i64);
+
+pub(crate) struct Reader {
+    import: Arc<Import>,
+    runtime: Runtime,
+    target: Target,
+    epoch: i64,
+    /// The number of batches that have been submitted.
+    batches: i64,
+    batch_records_max: usize,
+    /// The next offset of each partition, as of the last submitted batch.
+    offsets: BTreeMap<i32, i64>,
+}
+
+impl Reader {
+    /// Creates the reader for an epoch that has just begun.
+    pub(crate) fn new(
+        import: Arc<Import>,
+        stored: StoredImport,
+        batch_records_max: usize,
+    ) -> Result<Reader, ImportError> {
+        Ok(Reader {
+            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+            target: Target::new(&import.config, import.router.registry())?,
+            import,
+            epoch: stored.epoch,
+            batches: 0,
+            batch_records_max,
+            offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
+        })
+    }
+
+    /// Applies records until `should_stop` is set and the thread is unparked.
+    pub(crate) fn run(mut self, should_stop: &AtomicBool) -> Result<(), ImportError> {
+        let consumer = Arc::new(source::consumer(&self.import.config)?);
+        let partitions = Vec::from_iter(self.offsets.keys().copied());
+        let queues = self.assign(&consumer)?;
+        let mut merge = Merge::new(queues.len());
+        let mut idle_due = clock::now();
+
+        while !should_stop.load(Relaxed) {
+            // The supervisor reports connection errors. A record here would bypass the merge.
+            while let Some(event) = consumer.poll(Duration::ZERO) {
+                assert!(event.is_err(), "each partition has its own queue");
+            }
+
+            let now_ms = clock::wall_us() / 1000;
+            let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
+            let batches = self.collect(&mut merge, now_ms, poll)?;
+            self.apply(&batches)?;
+            self.import.clock_us.store(merge.clock_ms(now_ms) * 1000, Relaxed);
+
+            if clock::now() >= idle_due {
+                let finished = partitions.iter().enumerate().filter(|(index, _)| merge.is_at_end(*index));
+                self.skip_markers(&consumer, finished.map(|(_, partition)| *partition))?;
+                idle_due = clock::now() + IDLE_INTERVAL;
+            }
+            if batches.is_empty() {
+                thread::park_timeout(IDLE_INTERVAL);
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Starts fetching, and returns a queue for each partition that unparks this thread when it fills.
+    fn assign(
+        &self,
+        consumer: &Arc<BaseConsumer<Errors>>,
+    ) -> Result<Vec<PartitionQueue<Errors>>, ImportError> {
+        let failed = ImportError::kafka("assign the partitions");
+        let topic = &self.import.config.topic;
+        let mut assignment = TopicPartitionList::new();
+        let mut queues = Vec::new();
+
+        // The queues are split off first, so that no record can arrive in the common one.
+        for (&partition, &offset) in &self.offsets {
+            let queue = consumer.split_partition_queue(topic, partition);
+            let mut queue = queue.ok_or(ImportError::UnknownPartition(partition))?;
+            let reader = thread::current();
+            queue.set_nonempty_callback(move || reader.unpark());
+
+            queues.push(queue);
+            assignment.add_partition_offset(topic, partition, Offset::Offset(offset)).map_err(&failed)?;
+        }
+
+        consumer.assign(&assignment).map_err(failed)?;
+        Ok(queues)
+    }
+
+    fn poll<'q>(
+        &self,
+        queue: &'q PartitionQueue<Errors>,
+        partition: i32,
+        now_ms: i64,
+    ) -> Result<Polled<BorrowedMessage<'q>>, ImportError> {
+        match queue.poll(Duration::ZERO) {
+            None => Ok(Polled::Pending),
+            Some(Ok(record)) => {
+                let timestamp_ms = record.timestamp().to_millis().filter(|ms| *ms > 0).unwrap_or(now_ms);
+                Ok(Polled::Record { record, timestamp_ms })
+            }
+            Some(Err(KafkaError::PartitionEOF(_))) => Ok(Polled::End),
+            Some(Err(error)) => Err(match error.rdkafka_error_code() {
+                Some(Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation) => {
+                    ImportError::OffsetLost { partition, offset: self.offsets[&partition] }
+                }
+                // librdkafka would continue after a batch that it cannot read, and so skip it.
+                _ => ImportError::kafka("fetch records")(error),
+            }),
+        }
+    }
+
+    /// Divides the available records into batches.
+    fn collect<'q>(
+        &self,
+        merge: &mut Merge<BorrowedMessage<'q>>,
+        now_ms: i64,
+        poll: impl FnMut(usize) -> Result<Polled<BorrowedMessage<'q>>, ImportError>,
+    ) -> Result<Vec<Vec<Record<'q>>>, ImportError> {
+        let mut batches = Vec::new();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+
+        merge.drain((now_ms, self.import.limit_ms(now_ms)), poll, |message, timestamp_ms| {
+            bytes += message.key_len() + message.payload_len();
+            batch.push((message, timestamp_ms));
+            if batch.len() >= self.batch_records_max || bytes >= BATCH_BYTES_MAX {
+                batches.push(std::mem::take(&mut batch));
+                bytes = 0;
+            }
+            batches.len() < BATCHES_IN_FLIGHT_MAX
+        })?;
+
+        batches.extend((!batch.is_empty()).then_some(batch));
+        Ok(batches)
+    }
+
+    /// Submits batches in order, and waits until they have committed.
+    fn apply(&mut self, batches: &[Vec<Record<'_>>]) -> Result<(), ImportError> {
+        if batches.is_empty() {
+            return Ok(());
+        }
+
+        let import = self.import.clone();
+        let registry = import.router.registry();
+        if !Arc::ptr_eq(&registry, &self.target.registry) {
+            self.target = Target::new(&import.config, registry)?;
+        }
+
+        let mut calls = SystemCalls::new(&import.router);
+        let mut handles = Vec::new();
+        for batch in batches {
+            let offsets = batch.iter().map(|(message, _)| (message.partition(), message.offset() + 1));
+            let advance = self.advance(offsets.collect());
+            let encoded = self.encode(&advance, batch)?;
+            handles.push(calls.add_ingest_batch(self.target.procedure, call::Target::All, &encoded)?);
+        }
+
+        let mut results =
+            self.runtime.block_on(async { calls.submit(RunOn::Executor).await?.results().await })?;
+        for (handle, batch) in handles.into_iter().zip(batches) {
+            let applied = results.take(handle)?;
+            import.records.fetch_add(batch.len() as u64, Relaxed);
+            import.dead_letters.fetch_add(applied.failed_records.into(), Relaxed);
+        }
+
+        // The size was reduced only to get past a batch that failed as a whole.
+        self.batch_records_max = BATCH_RECORDS_MAX.min(2 * self.batch_records_max);
+        Ok(())
+    }
+
+    /// Returns the call that begins the next batch, after which the partitions are at `offsets`.
+    fn advance(&mut self, offsets: BTreeMap<i32, i64>) -> ImportAdvance {
+        let batch = self.batches;
+        self.batches += 1;
+        self.offsets.extend(&offsets);
+
+        let offsets =
+            offsets.into_iter().map(|(partition, next_offset)| PartitionOffset { partition, next_offset });
+        ImportAdvance {
+            name: self.import.config.name.clone(),
+            epoch: self.epoch,
+            batch,
+            offsets: offsets.collect(),
+        }
+    }
+
+    /// Converts records to an ingest batch, fetching their schemas as needed.
+    fn encode(
+        &mut self,
+        advance: &ImportAdvance,
+        records: &[Record<'_>],
+    ) -> Result<IngestWriter, ImportError> {
+        let headers = Vec::from_iter(records.iter().map(|(message, _)| encode_headers(message)));
+        let records = records.iter().zip(&headers).map(|((message, timestamp_ms), headers)| SourceRecord {
+            part: message.partition(),
+            offset: message.offset(),
+            timestamp_ms: *timestamp_ms,
+            is_imported: true,
+            key: message.key(),
+            value: message.payload(),
+            headers,
+        });
+        let records = Vec::from_iter(records);
+
+        self.target.evict_schemas();
+        let mut absent_schemas = BTreeSet::new();
+        loop {
+            let mut batch = self.begin_batch(advance);
+            let Err(UnknownSchema(id)) =
+                self.target.convert(&self.import.router, &records, &absent_schemas, &mut batch)?
+            else {
+                return Ok(batch);
+            };
+
+            if !self.runtime.block_on(self.target.fetch_schema(&self.import.schemas, id))? {
+                absent_schemas.insert(id);
+            }
+        }
+    }
+
+    fn begin_batch(&self, advance: &ImportAdvance) -> IngestWriter {
+        let Import { config, router, .. } = &*self.import;
+        let dead_letters = number_of(&declared_id(&dead_letters_of(&config.name)));
+        let mut batch = IngestWriter::new(&IngestHeader {
+            routing: 0,
+            // The batches of one topic partition run in order, so all of the import's batches share one.
+            topic: dead_letters,
+            part: 0,
+            producer: -1,
+            epoch: -1,
+            sequence: -1,
+            count: 0,
+            home: HOME,
+            dead_letters: Some(dead_letters),
+            redacts_records: router.token_key().is_some(),
+            is_import: true,
+            topic_name: &config.topic,
+        });
+
+        let mut parameters = Vec::new();
+        advance.write(&mut parameters);
+        let call = IngestCall::Other(router.system_procedure(ImportAdvance::NAME), &parameters);
+        let empty = SourceRecord {
+            part: 0,
+            offset: 0,
+            timestamp_ms: 0,
+            is_imported: true,
+            key: None,
+            value: None,
+            headers: &[],
+        };
+        batch.push(&empty.to_ingest(imports::PARTITION, call));
+        batch
+    }
+
+    /// Moves the `finished` partitions past their trailing transaction markers and aborted records. Their lag
+    /// would otherwise never reach zero, and retention could delete the stored offset.
+    fn skip_markers(
+        &mut self,
+        consumer: &BaseConsumer<Errors>,
+        finished: impl Iterator<Item = i32>,
+    ) -> Result<(), ImportError> {
+        let positions = consumer.position().map_err(ImportError::kafka("read the position"))?;
+        let moved = finished.filter_map(|partition| {
+            let position =
+                positions.find_partition(&self.import.config.topic, partition)?.offset().to_raw()?;
+            (position > self.offsets[&partition]).then_some((partition, position))
+        });
+
+        let moved = BTreeMap::from_iter(moved);
+        if !moved.is_empty() {
+            let advance = self.advance(moved);
+            self.runtime.block_on(self.import.call(advance))?;
+        }
+
+        Ok(())
+    }
+}
+
+fn encode_headers(message: &BorrowedMessage<'_>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for header in message.headers().iter().flat_map(|headers| headers.iter()) {
+        encode_header(&mut encoded, header.key.as_bytes(), header.value);
+    }
+    encoded
+}

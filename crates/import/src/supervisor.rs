@@ -1,0 +1,305 @@
+//! Keeps one import running. Once a second, it compares the topic with the stored state, starts or stops the
+//! reader, and publishes the progress.
+
+use crate::{
+    Import, ImportError, UNKNOWN_US,
+    reader::{BATCH_RECORDS_MAX, Reader},
+    source::{Source, Topic},
+};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    thread::JoinHandle,
+    time::Duration,
+};
+use tokio::runtime::Runtime;
+use tollgate_config::import::Position;
+use tollgate_node::calls::system;
+use tollgate_procedures::builtin::imports::{ImportClockSet, ImportUpdate, PartitionOffset, StoredImport};
+use tollgate_services::status::imports::{ImportPartitionStatus, ImportState};
+use tollgate_sys::{clock, stop::StopSignal};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The distance by which the stored clock may trail the import. Events expire up to this much later.
+const CLOCK_STEP_US: u64 = 10_000_000;
+
+pub(crate) struct Supervisor {
+    import: Arc<Import>,
+    stop: Arc<StopSignal>,
+    reader: Option<ReaderThread>,
+    /// The size of the next reader's first batches.
+    batch_records_max: usize,
+    /// The error that stopped the import, and the epoch in which it did. An operator's command ends both.
+    fatal: Option<(i64, String)>,
+    /// The error of the last reader, which is reported until another has made progress.
+    reader_error: Option<String>,
+    stored_clock_us: Option<i64>,
+    /// The last known end of each partition.
+    ends: Vec<PartitionOffset>,
+}
+
+struct ReaderThread {
+    epoch: i64,
+    should_stop: Arc<AtomicBool>,
+    thread: JoinHandle<Result<(), ImportError>>,
+    /// The import's record count when the reader started.
+    records_before: u64,
+}
+
+impl Supervisor {
+    pub(crate) fn new(import: Arc<Import>, stop: Arc<StopSignal>) -> Supervisor {
+        import.status.lock().state = ImportState::Starting;
+        import.clock_us.store(UNKNOWN_US, Relaxed);
+
+        Supervisor {
+            import,
+            stop,
+            reader: None,
+            batch_records_max: BATCH_RECORDS_MAX,
+            fatal: None,
+            reader_error: None,
+            stored_clock_us: None,
+            ends: Vec::new(),
+        }
+    }
+
+    /// Runs until the stop signal. A panic does not affect the rest of the node.
+    pub(crate) fn run(mut self) {
+        while !self.stop.is_stopped() {
+            let outcome = catch_unwind(AssertUnwindSafe(|| self.supervise()));
+            let _ = self.stop_reader();
+
+            if let Err(error) = outcome.unwrap_or(Err(ImportError::Panicked)) {
+                self.set_state(ImportState::Waiting, Some(error.to_string()));
+                self.stop.wait_until(clock::now() + INTERVAL);
+            }
+        }
+    }
+
+    fn supervise(&mut self) -> Result<(), ImportError> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let source = Source::connect(&self.import.config)?;
+
+        while !self.stop.is_stopped() {
+            let next = clock::now() + INTERVAL;
+            let stored = runtime.block_on(self.import.call(self.import.read()));
+            match stored {
+                Ok(stored) => self.tick(&runtime, &source, &stored),
+                Err(error) => self.set_state(ImportState::Waiting, Some(error.to_string())),
+            }
+
+            self.stop.wait_until(next);
+        }
+
+        // A reader must not outlive the leader epoch by the time that closing the client takes.
+        let _ = self.stop_reader();
+        Ok(())
+    }
+
+    fn tick(&mut self, runtime: &Runtime, source: &Source, stored: &StoredImport) {
+        self.fatal.take_if(|(epoch, _)| *epoch != stored.epoch);
+
+        let outcome = self.reconcile(runtime, source, stored);
+        if let Err(error) = &outcome {
+            // The reader must not continue on a topic whose identity cannot be confirmed.
+            let _ = self.stop_reader();
+            if error.is_fatal() {
+                self.fatal = Some((stored.epoch, error.to_string()));
+            }
+        }
+
+        let monitoring = if outcome.is_ok() { self.monitor(runtime, source, stored) } else { Ok(()) };
+        self.publish_progress(stored);
+
+        let error = outcome.err().map(|error| error.to_string()).or(self.reader_error.clone());
+        let (state, error) = match (&self.fatal, error) {
+            (Some((_, error)), _) => (ImportState::Stopped, Some(error.clone())),
+            (None, error) if stored.is_paused => (ImportState::Paused, error),
+            (None, Some(error)) => (ImportState::Waiting, Some(error)),
+            (None, None) => (ImportState::Running, monitoring.err().map(|error| error.to_string())),
+        };
+        self.set_state(state, error);
+    }
+
+    /// Ensures that a reader runs for the current epoch and all partitions, unless the import is paused.
+    fn reconcile(
+        &mut self,
+        runtime: &Runtime,
+        source: &Source,
+        stored: &StoredImport,
+    ) -> Result<(), ImportError> {
+        let topic = source.describe()?;
+        if let Some(identity) = &stored.topic {
+            topic.check_identity(identity)?;
+        }
+
+        let is_known = |partition: &i32| stored.offsets.iter().any(|offset| offset.partition == *partition);
+        let added = Vec::from_iter(topic.partitions.iter().copied().filter(|partition| !is_known(partition)));
+
+        if let Some(reader) = &self.reader {
+            let is_current = reader.epoch == stored.epoch;
+            if is_current && added.is_empty() && !reader.thread.is_finished() {
+                let has_progressed = self.import.records.load(Relaxed) > reader.records_before;
+                if has_progressed || self.is_caught_up(stored) {
+                    self.reader_error = None;
+                }
+                return Ok(());
+            }
+
+            // The error of a fenced reader is the expected result of an operator's command.
+            match self.stop_reader() {
+                Err(error) if is_current => self.handle_reader_error(error)?,
+                _ => self.reader_error = None,
+            }
+        }
+
+        if stored.is_paused || self.fatal.is_some() {
+            return Ok(());
+        }
+        self.start_reader(runtime, source, stored, (topic, &added))
+    }
+
+    fn is_caught_up(&self, stored: &StoredImport) -> bool {
+        !self.ends.is_empty() && self.ends == stored.offsets
+    }
+
+    fn handle_reader_error(&mut self, error: ImportError) -> Result<(), ImportError> {
+        if error.is_fatal() {
+            return Err(error);
+        }
+
+        // A batch can exceed the limits of a transaction even though each of its records is within them.
+        if matches!(&error, ImportError::Call(error) if !error.is_temporary()) {
+            self.batch_records_max = 1;
+        }
+
+        self.reader_error = Some(error.to_string());
+        Ok(())
+    }
+
+    fn start_reader(
+        &mut self,
+        runtime: &Runtime,
+        source: &Source,
+        stored: &StoredImport,
+        (topic, added): (Topic, &[i32]),
+    ) -> Result<(), ImportError> {
+        // A partition that was added later is new as a whole. If retention has already deleted some of it,
+        // the reader reports that.
+        let offsets = match stored.topic {
+            None => source.offsets(added, self.import.config.start)?,
+            Some(_) => added.iter().map(|&partition| PartitionOffset { partition, next_offset: 0 }).collect(),
+        };
+        if stored.topic.is_none() {
+            self.store_clock(runtime, UNKNOWN_US)?;
+        }
+
+        let update = ImportUpdate {
+            expected_epoch: Some(stored.epoch),
+            topic: Some(stored.topic.clone().unwrap_or(topic.identity)),
+            offsets,
+            ..self.import.update()
+        };
+        let Some(begun) = runtime.block_on(self.import.call(update))? else { return Ok(()) };
+
+        let epoch = begun.epoch;
+        let batch_records_max = std::mem::replace(&mut self.batch_records_max, BATCH_RECORDS_MAX);
+        let reader = Reader::new(self.import.clone(), begun, batch_records_max)?;
+        let records_before = self.import.records.load(Relaxed);
+
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let signal = should_stop.clone();
+        let thread =
+            std::thread::Builder::new().name("import".to_string()).spawn(move || reader.run(&signal))?;
+        self.reader = Some(ReaderThread { epoch, should_stop, thread, records_before });
+        Ok(())
+    }
+
+    /// Stops the reader, if there is one, and returns its result.
+    fn stop_reader(&mut self) -> Result<(), ImportError> {
+        let Some(ReaderThread { should_stop, thread, .. }) = self.reader.take() else { return Ok(()) };
+        should_stop.store(true, Relaxed);
+        thread.thread().unpark();
+        thread.join().unwrap_or(Err(ImportError::Panicked))
+    }
+
+    /// Performs the work that the reader does not depend on.
+    fn monitor(
+        &mut self,
+        runtime: &Runtime,
+        source: &Source,
+        stored: &StoredImport,
+    ) -> Result<(), ImportError> {
+        if stored.offsets.is_empty() {
+            return Ok(());
+        }
+
+        let clock_us = self.import.clock_us.load(Relaxed);
+        let has_moved =
+            self.stored_clock_us.is_none_or(|stored_us| stored_us.abs_diff(clock_us) >= CLOCK_STEP_US);
+        if clock_us != UNKNOWN_US && has_moved {
+            self.store_clock(runtime, clock_us)?;
+        }
+
+        source.report(&stored.offsets);
+        let partitions = Vec::from_iter(stored.offsets.iter().map(|offset| offset.partition));
+        self.ends = source.offsets(&partitions, Position::Latest)?;
+        source.report_error().map_or(Ok(()), Err)
+    }
+
+    /// Keeps events from expiring by a time that is later than `clock_us`, if this import adds events.
+    fn store_clock(&mut self, runtime: &Runtime, clock_us: i64) -> Result<(), ImportError> {
+        let Import { config, router, .. } = &*self.import;
+        if config.target().takes_events() {
+            let calls = system::call_each(router, |_| ImportClockSet { name: config.name.clone(), clock_us });
+            runtime.block_on(calls)?.into_iter().collect::<Result<(), _>>()?;
+        }
+
+        self.stored_clock_us = Some(clock_us);
+        Ok(())
+    }
+
+    fn publish_progress(&self, stored: &StoredImport) {
+        let partition = |&PartitionOffset { partition, next_offset }| {
+            let end = self.ends.iter().find(|end| end.partition == partition);
+            ImportPartitionStatus { partition, next_offset, end_offset: end.map(|end| end.next_offset) }
+        };
+        let partitions = Vec::from_iter(stored.offsets.iter().map(partition));
+        let lag_records = partitions.iter().map(ImportPartitionStatus::lag_records).sum::<Option<u64>>();
+
+        // Without a reader, the ends may be outdated, so only the clock shows how long the import has stood.
+        let clock_us = self.import.clock_us.load(Relaxed);
+        let age_seconds = (clock::wall_us() - clock_us).max(0) as u64 / 1_000_000;
+
+        let mut status = self.import.status.lock();
+        status.lag_records = lag_records.filter(|_| !partitions.is_empty());
+        status.lag_seconds = (clock_us != UNKNOWN_US).then_some(age_seconds);
+        status.partitions = partitions;
+    }
+
+    /// Publishes the state, and logs it if it has changed.
+    fn set_state(&self, state: ImportState, error: Option<String>) {
+        // The status belongs to the supervisor of the next leader epoch by now.
+        if self.stop.is_stopped() {
+            return;
+        }
+
+        let mut status = self.import.status.lock();
+        let import = &self.import.config.name;
+        let reason = error.as_deref().unwrap_or_default();
+        match state {
+            _ if state == status.state => {}
+            ImportState::Stopped => tracing::error!(import, "import stopped: {reason}"),
+            ImportState::Waiting => tracing::warn!(import, "import failed and will retry: {reason}"),
+            ImportState::Running => tracing::info!(import, "import is running"),
+            ImportState::Starting | ImportState::Paused => {}
+        }
+
+        status.state = state;
+        status.error = error;
+    }
+}

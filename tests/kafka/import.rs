@@ -1,0 +1,280 @@
+//! Tests of imports. The source cluster is the Kafka port of another server. The tests that need Apache Kafka
+//! are in `tests/compat/import.rs`.
+
+use crate::support::{
+    Server, Settings, ad_hoc, avro,
+    cluster::run_cli,
+    import::{self, Source, dead_letters, wait_for, wait_for_offsets, wait_for_state},
+    wait,
+};
+use rdkafka::{
+    ClientConfig, Offset, TopicPartitionList,
+    consumer::{BaseConsumer, Consumer},
+    producer::BaseRecord,
+};
+use serde_json::{Value as Json, json};
+use tollgate_schema::timestamp::iso;
+use tollgate_sys::clock;
+
+const HOUR_MS: i64 = 3_600_000;
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (id BIGINT NOT NULL, card BIGINT NOT NULL, shop BIGINT NOT NULL, at TIMESTAMP NOT NULL,
+      action VARCHAR(9), label VARCHAR(9)) USING TTL 2 HOURS ON COLUMN at;
+    PARTITION TABLE pays ON COLUMN card;
+    CREATE INDEX by_card ON pays (card, at);
+    CREATE INDEX by_shop ON pays (shop, at);
+    CREATE TABLE tags (card BIGINT NOT NULL, level INTEGER NOT NULL, PRIMARY KEY (card));
+    PARTITION TABLE tags ON COLUMN card;";
+
+const POLICY: &str = r#"
+    policy = "pay"
+    event = { table = "pays", time = "at", id = "id", label = "label", time_mode = "event" }
+    entities = { buyer = { column = "card", row = "tags" }, seller = "shop" }
+    lists = { blocked = "card" }
+    otherwise = { action = "PASS" }
+    rule = [
+        { name = "listed", when = "card in lists.blocked", action = "LISTED" },
+        { name = "tagged", when = "buyer.level > 1", action = "TAGGED" },
+        { name = "busy", when = "seller.pays.within('1h').size() >= 3", action = "BUSY" },
+    ]"#;
+
+/// A source cluster with topics of three partitions, and a server that imports from it.
+struct Setup {
+    broker: Server,
+    source: Source,
+    server: Server,
+}
+
+impl Setup {
+    /// Creates a topic and an import for each name. The importing server is not started.
+    fn new(imports: &[(&str, &str)]) -> Setup {
+        let topics =
+            imports.iter().map(|(name, _)| format!("[[kafka.topics]]\nname = '{name}'\npartitions = 3\n"));
+        let broker = Server::with(&Settings { dynamic_sections: topics.collect(), ..Settings::default() });
+
+        let sections = imports.iter().map(|(name, keys)| import::section(name, broker.kafka, keys));
+        let registry = format!("[schema_registry]\nurl = 'http://{}'\n", broker.http);
+        let dynamic_sections = sections.chain([registry]).collect();
+        let server = Server::prepare(&Settings { dynamic_sections, ..Settings::default() });
+
+        Setup { source: Source::connect(broker.kafka, &[]), broker, server }
+    }
+
+    fn deploy(&self, policy: &str) {
+        self.server
+            .post_ok("/api/v1/packs/shop", &json!({ "files": { "schema.sql": SCHEMA, "pay.toml": policy } }));
+    }
+
+    fn start(&mut self) {
+        self.server.restart();
+        self.deploy(POLICY);
+    }
+
+    /// Sends a record with a timestamp. Null is sent as a record without a value.
+    fn send(&self, topic: &str, partition: i32, timestamp_ms: i64, (key, value): (&str, Json)) {
+        let text = value.to_string();
+        let record = BaseRecord::to(topic).partition(partition).timestamp(timestamp_ms).key(key);
+        self.source.send(if value.is_null() { record } else { record.payload(text.as_str()) });
+    }
+
+    /// Returns the rows of a query, with commas between the values.
+    fn rows(&self, query: &str) -> Vec<String> {
+        let rows = ad_hoc::rows(&mut self.server.connect(), query);
+        rows.iter().map(|row| Vec::from_iter(row.iter().map(ToString::to_string)).join(",")).collect()
+    }
+}
+
+fn now_ms() -> i64 {
+    clock::wall_us() / 1000
+}
+
+fn payment(id: i64, card: i64, shop: i64, at_ms: i64) -> Json {
+    json!({ "id": id, "card": card, "shop": shop, "at": iso(at_ms * 1000) })
+}
+
+#[test]
+fn backlog_is_decided_in_time_order_and_does_not_expire_early() {
+    const COUNT: i64 = 900;
+
+    // Each shop has a payment every 15 minutes, which moves from partition to partition. The backlog is older
+    // than both `max_age` and the TTL.
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - 72 * HOUR_MS;
+    for id in 0..COUNT {
+        let at_ms = start_ms + id * HOUR_MS / 20;
+        setup.send("pays", (id % 3) as i32, at_ms, ("", payment(id, id, id % 5, at_ms)));
+    }
+    setup.source.flush();
+
+    setup.server.restart();
+    let error = wait_for_state(&setup.server, "pays", "waiting");
+    assert!(error.contains("unknown policy shop.pay"), "{error}");
+
+    // A table that expires by the server's clock shows that expiry has run.
+    run_cli(&setup.server, &["import", "pause", "pays"]);
+    setup.deploy(POLICY);
+    setup.server.volt_sql("CREATE TABLE probe (at TIMESTAMP NOT NULL) USING TTL 1 SECONDS ON COLUMN at");
+    let old = iso((start_ms - 3 * HOUR_MS) * 1000);
+    setup.server.volt_sql(&format!("INSERT INTO pays (id, card, shop, at) VALUES (-1, 0, 9, '{old}')"));
+    setup.server.volt_sql("INSERT INTO probe VALUES (NOW)");
+    wait::until_true(|| setup.rows("SELECT * FROM probe").is_empty()).expect("the probe expires");
+    assert_eq!(setup.rows("SELECT id FROM pays"), ["-1"]);
+
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    assert_eq!(wait_for_offsets(&setup.server, "pays", COUNT)["dead_letters"], 0);
+
+    // Only the first three payments of each shop have fewer than three before them.
+    let metrics = crate::support::http::get(setup.server.http, "/metrics").unwrap().body;
+    let busy =
+        metrics.lines().find(|line| line.starts_with("tollgate_rule_hits_total") && line.contains("busy"));
+    assert!(busy.is_some_and(|line| line.ends_with(&format!(" {}", COUNT - 15))), "{busy:?}");
+    assert!(metrics.contains("tollgate_import_lag_records{import=\"pays\",partition=\"2\"} 0"), "{metrics}");
+
+    wait::until_true(|| setup.rows("SELECT id FROM pays").is_empty()).expect("expiry resumes");
+}
+
+#[test]
+fn arrival_time_is_that_of_the_record() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let queued_ms = now_ms() - HOUR_MS;
+    setup.send("pays", 0, queued_ms, ("", payment(1, 1, 1, queued_ms - 99 * HOUR_MS)));
+    setup.source.flush();
+
+    setup.server.restart();
+    setup.deploy(&POLICY.replace("\"event\" }", "\"arrival\" }"));
+    wait_for_offsets(&setup.server, "pays", 1);
+    assert_eq!(setup.rows(&format!("SELECT id FROM pays WHERE at = '{}'", iso(queued_ms * 1000))), ["1"]);
+}
+
+#[test]
+fn events_see_earlier_reference_data_and_labels_wait_for_events() {
+    let mut setup = Setup::new(&[
+        ("labels", "labels = 'shop.pay'"),
+        ("pays", "policy = 'shop.pay'\nafter = ['tags', 'blocked']"),
+        ("tags", "table = 'tags'"),
+        ("blocked", "list = 'blocked'"),
+    ]);
+
+    let at_ms = now_ms() - HOUR_MS;
+    for card in 1..=3 {
+        setup.send("tags", 0, at_ms, (&card.to_string(), json!({ "card": card, "level": 2 })));
+        setup.send("blocked", 1, at_ms, ("", json!({ "entry": card + 3, "reason": "stolen" })));
+    }
+    setup.send("tags", 0, at_ms, ("2", Json::Null));
+    setup.send("tags", 0, at_ms, (r#"{"card": 3}"#, Json::Null));
+    setup.send("blocked", 1, at_ms, ("5", Json::Null));
+    for card in 1..=5 {
+        setup.send("pays", 2, at_ms + 1, ("", payment(card, card, card, at_ms)));
+    }
+    setup.send("labels", 0, at_ms + 2, ("", json!({ "id": 2, "label": "fraud" })));
+    setup.send("labels", 0, at_ms + 2, ("", json!({ "id": 77, "label": "fraud" })));
+    setup.source.flush();
+
+    setup.server.restart();
+    run_cli(&setup.server, &["import", "pause", "tags"]);
+    setup.deploy(POLICY);
+    wait_for_offsets(&setup.server, "blocked", 4);
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"].as_i64() >= Some(3000));
+    assert_eq!(setup.rows("SELECT COUNT(*) FROM pays"), ["0"]);
+
+    run_cli(&setup.server, &["import", "resume", "tags"]);
+    wait_for_offsets(&setup.server, "labels", 2);
+    assert_eq!(
+        setup.rows("SELECT action, COALESCE(label, '') FROM pays ORDER BY id"),
+        ["TAGGED,", "PASS,fraud", "PASS,", "LISTED,", "PASS,"]
+    );
+
+    let [letter] = &dead_letters(&setup.server, "labels")[..] else { panic!("expected one dead letter") };
+    assert!(letter["tollgate.error"].contains("no event has the ID 77"), "{letter:?}");
+}
+
+#[test]
+fn bad_records_become_dead_letters_with_their_offsets() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.start();
+
+    let good = |id| payment(id, 1, 1, now_ms()).to_string();
+    let future = payment(2, 1, 1, now_ms() + HOUR_MS).to_string();
+    setup.source.produce("pays", 2, [good(1), "{".to_string(), future, good(3)]);
+    let status = wait_for_offsets(&setup.server, "pays", 4);
+    assert_eq!([&status["records"], &status["dead_letters"]], [4, 2]);
+    assert_eq!(setup.rows("SELECT id FROM pays ORDER BY id"), ["1", "3"]);
+
+    let mut letters = dead_letters(&setup.server, "pays");
+    letters.sort_by_key(|letter| letter["tollgate.offset"].clone());
+    let origin = ["tollgate.topic", "tollgate.partition", "tollgate.offset", "value"];
+    assert_eq!(origin.map(|name| letters[0][name].as_str()), ["pays", "2", "1", "{"]);
+    assert!(letters[1]["tollgate.error"].contains("ahead of the server's clock"), "{letters:?}");
+
+    let printed = run_cli(&setup.server, &["import", "status"]);
+    assert!(
+        printed.contains("running, lag 0 records, 4 consumed, 2 failed (see topic pays.errors)"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn import_is_paused_moved_and_reported_to_its_group() {
+    let mut setup = Setup::new(&[("log", "table = 'log'\nformat = 'csv'\nstart = 'latest'")]);
+    setup.source.produce("log", 0, [1]);
+    setup.server.restart();
+    setup.server.volt_sql("CREATE TABLE log (number INTEGER)");
+    wait_for_offsets(&setup.server, "log", 1);
+
+    run_cli(&setup.server, &["import", "pause", "log"]);
+    setup.source.produce("log", 0, [2, 3]);
+    let later_ms = now_ms() + 1000;
+    setup.send("log", 0, later_ms, ("", json!(4)));
+    setup.source.flush();
+
+    setup.server.kill();
+    setup.server.restart();
+    wait_for(&setup.server, "log", |status| status["state"] == "paused" && status["lag_records"] == 3);
+
+    let outside = setup.server.post("/api/v1/imports/log/seek", &json!({ "partition": 0, "offset": 5 }));
+    assert!(outside.status == 400 && outside.body.contains("from 0 to 4"), "{}", outside.body);
+    assert_eq!(setup.server.post("/api/v1/imports/lug/pause", &json!({})).status, 404);
+
+    run_cli(&setup.server, &["import", "seek", "log", "--to", &iso(later_ms * 1000)]);
+    run_cli(&setup.server, &["import", "resume", "log"]);
+    wait_for_offsets(&setup.server, "log", 4);
+    assert_eq!(setup.rows("SELECT * FROM log"), ["4"]);
+
+    run_cli(&setup.server, &["import", "seek", "log", "--partition", "0", "--offset", "2"]);
+    wait_for(&setup.server, "log", |status| status["records"] == 3);
+    assert_eq!(setup.rows("SELECT * FROM log ORDER BY number"), ["3", "4", "4"]);
+
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", setup.broker.kafka.to_string()).set("group.id", "tollgate-log");
+    let monitor: BaseConsumer = config.create().unwrap();
+    let is_reported = || {
+        let mut wanted = TopicPartitionList::new();
+        wanted.add_partition("log", 0);
+        monitor.committed_offsets(wanted, wait::TIMEOUT).unwrap().elements()[0].offset() == Offset::Offset(4)
+    };
+    wait::until_true(is_reported).expect("the group has the offset");
+}
+
+#[test]
+fn unreachable_registry_is_retried() {
+    let mut setup = Setup::new(&[("tags", "table = 'tags'\nformat = 'avro'")]);
+    let mut registry = Server::start();
+    setup.server.change_config(&setup.broker.http.to_string(), &registry.http.to_string());
+
+    let fields = json!([{ "name": "card", "type": "long" }, { "name": "level", "type": "int" }]);
+    let schema = json!({ "type": "record", "name": "Tag", "fields": fields }).to_string();
+    let (_, registered) =
+        avro::post(registry.http, "/subjects/tags-value/versions", &json!({ "schema": schema }));
+    let id = registered["id"].as_u64().unwrap() as u8 as char;
+    registry.kill();
+
+    // The header has the schema ID, and the data are 1 and 2 in zigzag encoding. No schema has the ID 99.
+    setup.source.produce("tags", 0, [id, 99 as char].map(|id| format!("\0\0\0\0{id}\x02\x04")));
+    setup.start();
+    wait_for(&setup.server, "tags", |status| status["error"].to_string().contains("schema registry"));
+
+    registry.restart();
+    assert_eq!(wait_for_offsets(&setup.server, "tags", 2)["dead_letters"], 1);
+    assert_eq!(setup.rows("SELECT * FROM tags"), ["1,2"]);
+}
