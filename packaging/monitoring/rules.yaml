@@ -181,6 +181,32 @@ groups:
           summary: "{{ $labels.instance }} found a corrupt snapshot at startup."
           description: "No data was lost, but the disk may be failing. Check its health."
           runbook: "docs/operations/runbooks.md#tollgatesnapshotdamaged"
+      - alert: TollgateImportFailing
+        expr: sum by (job, import) (tollgate_import_state{state=~"waiting|stopped"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Import {{ $labels.import }} is not applying records."
+          description: >-
+            Run `tollgate import status` to see the error.
+          runbook: "docs/operations/runbooks.md#tollgateimportfailing"
+      - alert: TollgateImportLagging
+        expr: max by (job, import) (tollgate_import_lag_seconds) > 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Import {{ $labels.import }} is behind its topic."
+          description: >-
+            Run `tollgate import status` to see whether it is paused or catching up.
+          runbook: "docs/operations/runbooks.md#tollgateimportlagging"
+      - alert: TollgateImportDeadLetters
+        expr: sum by (job, import) (increase(tollgate_import_dead_letters_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Records of import {{ $labels.import }} are failing."
+          description: >-
+            Read the import's dead letters to see the reasons.
+          runbook: "docs/operations/runbooks.md#tollgateimportdeadletters"
       - alert: TollgateExportStopped
         expr: min by (job, export) (tollgate_export_running) == 0
         for: 5m

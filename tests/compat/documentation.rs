@@ -59,11 +59,12 @@ fn output_matches(output: &str, expected: &str) -> bool {
         .is_some()
 }
 
-fn run_page(page: &str, directory: &Path) {
+/// Runs a page after the shell commands in `setup`.
+fn run_page(page: &str, setup: &str, directory: &Path) {
     let steps = parse_steps(&documents::read(page));
     assert!(steps.iter().any(|step| !step.expected.is_empty()), "{page} has no output to check");
 
-    let mut script = PRELUDE.to_owned();
+    let mut script = PRELUDE.to_owned() + setup;
     for Step { command, .. } in &steps {
         // The reader leaves these commands running and continues in a second terminal.
         let is_server = command.contains("tollgate serve") || command.contains("tollgate demo");
@@ -97,7 +98,7 @@ fn run_page_with_examples(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
     programs::run(Command::new("cp").args(["-r", examples]).arg(directory.path()));
-    run_page(page, directory.path());
+    run_page(page, "", directory.path());
 }
 
 #[test]
@@ -112,7 +113,33 @@ fn own_data_guide_prints_the_documented_output() {
 
 #[test]
 fn tutorial_commands_print_the_documented_output() {
-    run_page("docs/getting-started/tutorial.md", tempfile::tempdir().unwrap().path());
+    run_page("docs/getting-started/tutorial.md", "", tempfile::tempdir().unwrap().path());
+}
+
+#[test]
+fn live_kafka_guide_prints_the_documented_output() {
+    // A second server stands in for the reader's cluster. The reader repeats the status until the lag is zero.
+    const SETUP: &str = r#"
+cat > broker.toml <<'EOF'
+data_dir = "broker"
+listen = { volt = "127.0.0.1:11212", http = "127.0.0.1:18080", kafka = "127.0.0.1:19092", postgres = "127.0.0.1:15432" }
+kafka.topics = [{ name = "payments" }]
+EOF
+tollgate serve --config broker.toml >broker.log 2>&1 &
+curl --fail --retry 180 --retry-delay 1 --retry-all-errors 127.0.0.1:18080/api/v1/health
+for id in 1 2 3 4; do
+    echo "{\"id\": \"p$id\", \"card\": {\"token\": \"c7\"}, \"amount\": ${id}500.50, \"created\": $(date +%s)}"
+done | kcat -b 127.0.0.1:19092 -t payments -P -k c7
+tollgate() {
+    for _ in $(seq 180); do
+        test "$1" = import && ! "$TOLLGATE" "$@" | grep -q 'running, lag 0 records, 4' || break
+        sleep 1
+    done
+    "$TOLLGATE" "$@"
+}
+"#;
+
+    run_page("docs/guides/live-kafka.md", SETUP, tempfile::tempdir().unwrap().path());
 }
 
 #[test]

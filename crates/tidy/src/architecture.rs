@@ -44,6 +44,7 @@ const CORE: &[&str] = &[
     "crates/export/src/lake/progress.rs",
     "crates/export/src/progress.rs",
     "crates/export/src/retry.rs",
+    "crates/import/src/merge.rs",
     "crates/scalar/src/",
     "crates/sql/src/",
     "crates/storage/src/",
