@@ -139,8 +139,8 @@ fn import_follows_changes_to_its_topic_and_never_skips_silently() {
     // The new topic has the stored offsets too, so only its ID gives it away.
     run_cli(&server, &["import", "pause", "log"]);
     broker.administer(async |admin| admin.delete_topics(&["log"], &options).await).unwrap();
-    broker.create_topic("log", 2, &[]);
-    let source = Source::connect(broker.address, &[]);
+    broker.create_topic("log", 2, &[("max.message.bytes", "9000000")]);
+    let source = Source::connect(broker.address, &[("message.max.bytes", "9000000")]);
     source.produce("log", 0, 10..17);
     source.produce("log", 1, 17..21);
 
@@ -152,6 +152,12 @@ fn import_follows_changes_to_its_topic_and_never_skips_silently() {
     run_cli(&server, &["import", "seek", "log", "--to", "earliest"]);
     wait_for_offsets(&server, "log", 11);
     assert_eq!(logged(), Vec::from_iter((1..4).chain(10..21)));
+
+    // A record that is too large for a dead letter must not block its partition.
+    source.produce("log", 0, ["x".repeat(3_000_000), "21".to_string()]);
+    wait_for_offsets(&server, "log", 13);
+    assert_eq!(import::dead_letters(&server, "log")[0]["tollgate.truncated"], "true");
+    assert_eq!(logged().last(), Some(&21));
 }
 
 #[test]

@@ -8,11 +8,11 @@
 //! - `reader` runs while nothing prevents it, on a second thread. It consumes and applies batches of records.
 //! - `merge` orders the records of all partitions by time. It performs no I/O.
 //! - `target` converts records to calls.
-//! - `source` and `describe` access the external cluster.
+//! - `source` and `native` access the external cluster.
 
-mod describe;
 mod error;
 mod merge;
+mod native;
 mod reader;
 mod source;
 mod supervisor;

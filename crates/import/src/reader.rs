@@ -6,6 +6,7 @@
 use crate::{
     Import, ImportError,
     merge::{Merge, Polled},
+    native,
     source::{self, Errors},
     target::{HOME, Target},
 };
@@ -13,7 +14,7 @@ use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer, base_consumer::PartitionQueue},
     error::{KafkaError, RDKafkaErrorCode as Code},
-    message::{BorrowedMessage, Headers},
+    message::BorrowedMessage,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,6 +45,9 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// The number of batches that are submitted together, and so can share a log write.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
+
+/// The number of a record's headers that its dead letter retains.
+const HEADERS_MAX: usize = 1_000;
 
 /// The interval at which an idle reader updates its clock and skips transaction markers.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -332,8 +336,12 @@ impl Reader {
 
 fn encode_headers(message: &BorrowedMessage<'_>) -> Vec<u8> {
     let mut encoded = Vec::new();
-    for header in message.headers().iter().flat_map(|headers| headers.iter()) {
-        encode_header(&mut encoded, header.key.as_bytes(), header.value);
-    }
+    let mut remaining = HEADERS_MAX;
+    native::visit_headers(message, |name, value| {
+        if remaining > 0 {
+            encode_header(&mut encoded, name.as_bytes(), value);
+            remaining -= 1;
+        }
+    });
     encoded
 }

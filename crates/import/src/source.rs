@@ -1,6 +1,6 @@
 //! Access to the external cluster, other than fetching records: metadata, offsets and the consumer group.
 
-use crate::{ImportError, Seek, describe::describe};
+use crate::{ImportError, Seek, native::describe};
 use parking_lot::Mutex;
 use rdkafka::{
     ClientConfig, ClientContext, Offset, TopicPartitionList,

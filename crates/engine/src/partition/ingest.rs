@@ -19,9 +19,11 @@ use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_schema::{catalog::Catalog, codec::response, redact};
 
-/// The size at which a dead-letter batch is closed. The last record may overshoot it, but the record size
-/// limit keeps the batch below the maximum batch size.
+/// The size at which a dead-letter batch is closed. The last record may overshoot it, but the limits below
+/// keep the batch within the maximum batch size.
 const DEAD_LETTER_BATCH_BYTES: usize = 32 << 10;
+/// Maximum size of the key, value and headers that a dead letter retains.
+const CONTENT_BYTES_MAX: usize = 1_000_000;
 /// Maximum length of a dead letter's error message.
 const REASON_BYTES_MAX: usize = 2 << 10;
 
@@ -125,7 +127,8 @@ impl Partition {
 
 /// Appends records to the dead-letter topic. Each keeps its key, value and headers, and gains the headers
 /// `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its offset within the
-/// batch) or, if it is imported, `tollgate.offset`. A record in which a card number has been redacted also gains `tollgate.redacted`.
+/// batch) or, if it is imported, `tollgate.offset`. A record in which a card number has been redacted also
+/// gains `tollgate.redacted`.
 fn write_dead_letters(
     tx: &mut Tx<'_>,
     header: &IngestHeader<'_>,
@@ -141,8 +144,12 @@ fn write_dead_letters(
         let reason = String::from_utf8_lossy(&reason);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
 
+        // A dead letter that cannot be stored would fail its batch at every retry.
+        let parts = [record.key, record.value, Some(record.headers)];
+        let is_too_large = parts.iter().flatten().map(|part| part.len()).sum::<usize>() > CONTENT_BYTES_MAX;
+
         // Redaction keeps all lengths, so the encoded headers stay valid.
-        let parts = [record.key, record.value, Some(record.headers)].map(|part| {
+        let parts = parts.map(|part| part.filter(|_| !is_too_large)).map(|part| {
             part.map(|bytes| if header.redacts_records { redact::record(bytes) } else { bytes.into() })
         });
         let [key, value, encoded_headers] = parts.each_ref().map(Option::as_deref);
@@ -150,6 +157,9 @@ fn write_dead_letters(
         let mut headers = Vec::from_iter(IngestReader::headers(encoded_headers.unwrap_or_default()));
         if parts.iter().flatten().any(|part| matches!(part, Cow::Owned(_))) {
             headers.push(("tollgate.redacted", Some(b"true")));
+        }
+        if is_too_large {
+            headers.push(("tollgate.truncated", Some(b"true")));
         }
         headers.push(("tollgate.error", Some(reason.as_bytes())));
         headers.push(("tollgate.topic", Some(header.topic_name.as_bytes())));

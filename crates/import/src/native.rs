@@ -1,10 +1,16 @@
-//! Looks up a topic's ID and partition count. The `rdkafka` crate does not wrap librdkafka's
-//! `DescribeTopics`, which is the only call that returns the ID.
+//! The calls to librdkafka that the `rdkafka` crate lacks, or cannot make safely.
 
 #![allow(unsafe_code, reason = "calls librdkafka directly")]
 
-use rdkafka::{ClientContext, bindings as native, client::Client, error::RDKafkaErrorCode as Code};
-use std::{ffi::CString, ptr, time::Duration};
+use rdkafka::{
+    ClientContext, bindings as native, client::Client, error::RDKafkaErrorCode as Code,
+    message::BorrowedMessage,
+};
+use std::{
+    ffi::{CStr, CString},
+    ptr, slice,
+    time::Duration,
+};
 
 /// A native object that is destroyed with its owner.
 struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
@@ -86,5 +92,38 @@ pub(crate) fn describe<C: ClientContext>(
 
         native::rd_kafka_TopicDescription_partitions(*topics, ptr::from_mut(&mut count));
         Ok((id, count as i32))
+    }
+}
+
+/// Visits the name and value of each header. Unlike `Message::headers`, it does not panic on a name that is
+/// not UTF-8, which any producer can send.
+pub(crate) fn visit_headers(message: &BorrowedMessage<'_>, mut visit: impl FnMut(&str, Option<&[u8]>)) {
+    let is_ok = |error| Code::from(error) == Code::NoError;
+    let mut headers = ptr::null_mut();
+
+    // SAFETY: The message owns its headers, and outlives each visit. After a successful call, the name is a C
+    // string, and the value is null or has `size` bytes.
+    unsafe {
+        if !is_ok(native::rd_kafka_message_headers(message.ptr(), &raw mut headers)) {
+            return;
+        }
+
+        let mut name = ptr::null();
+        let mut value = ptr::null();
+        let mut size = 0;
+        for index in 0.. {
+            if !is_ok(native::rd_kafka_header_get_all(
+                headers,
+                index,
+                &raw mut name,
+                &raw mut value,
+                &raw mut size,
+            )) {
+                break;
+            }
+
+            let value = (!value.is_null()).then(|| slice::from_raw_parts(value.cast(), size));
+            visit(&CStr::from_ptr(name).to_string_lossy(), value);
+        }
     }
 }
