@@ -299,7 +299,7 @@ pub(super) fn rule_rows<'a>(
 
     let totals =
         |name, reason, metrics| RuleRow { name, reason: Some(reason), metrics, unique_catches: None, money };
-    rows.push(totals("(all flagged)", "All flagged events", &performance.declined));
+    rows.push(totals("(not accepted)", "All flagged events", &performance.declined));
     if let Some(baseline) = baseline.filter(|baseline| baseline.decisions > 0) {
         rows.push(totals("(baseline)", "Baseline: the events that were really flagged", &baseline.declined));
     }

@@ -1,12 +1,6 @@
 //! `tollgate rules suggest`, which learns rules from labeled events.
 
-use super::{
-    api::cell,
-    exit_code,
-    numbers::estimate,
-    replay::Replay,
-    reports::indented,
-};
+use super::{api::cell, exit_code, numbers::estimate, replay::Replay, reports::indented};
 use crate::cli::output::{counted, grouped, print_warning};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
