@@ -118,7 +118,7 @@ fn tutorial_commands_print_the_documented_output() {
 
 #[test]
 fn live_kafka_guide_prints_the_documented_output() {
-    // A second server stands in for the reader's cluster. The reader repeats the status until the lag is zero.
+    // A second server stands in for the reader's cluster. The status is repeated until the lag is zero.
     const SETUP: &str = r#"
 cat > broker.toml <<'EOF'
 data_dir = "broker"

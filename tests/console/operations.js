@@ -69,6 +69,21 @@ const checks = {
     await close();
   },
 
+  async "a stopped import is listed with its lag and its error"() {
+    const stopped = {
+      ...{ name: "pays", topic: "payments", target: "policy shop.pay", state: "stopped" },
+      ...{ error: "topic payments was deleted", lag_records: 1200, records: 7, dead_letters: 0 },
+    };
+    const { page, close } = await open(
+      `${node.base}/console/streams`,
+      support.intercepting(/v1\/imports/, (route) => route.fulfill({ json: { imports: [stopped] } })),
+    );
+    await page.getByText(/Import pays has stopped\..*topic payments was deleted/).waitFor();
+    await page.getByRole("row", { name: "pays payments policy shop.pay stopped 7 1,200 0" }).waitFor();
+    await checkAppearance(page, "imports");
+    await close();
+  },
+
   async "the SQL editor completes, runs, downloads and recalls statements but never runs a link"() {
     const { page, close } = await open(`${node.base}/console/sql?query=DELETE+FROM+cards`);
     const editor = page.getByRole("textbox", { name: "Statement" });

@@ -5,7 +5,7 @@ use crate::support::{
     Server, Settings, ad_hoc, avro,
     cluster::run_cli,
     import::{self, Source, dead_letters, wait_for, wait_for_offsets, wait_for_state},
-    wait,
+    programs, security, wait,
 };
 use rdkafka::{
     ClientConfig, Offset, TopicPartitionList,
@@ -233,7 +233,7 @@ fn import_is_paused_moved_and_reported_to_its_group() {
     wait_for(&setup.server, "log", |status| status["state"] == "paused" && status["lag_records"] == 3);
 
     let outside = setup.server.post("/api/v1/imports/log/seek", &json!({ "partition": 0, "offset": 5 }));
-    assert!(outside.status == 400 && outside.body.contains("from 0 to 4"), "{}", outside.body);
+    assert!(outside.status == 422 && outside.body.contains("from 0 to 4"), "{}", outside.body);
     assert_eq!(setup.server.post("/api/v1/imports/lug/pause", &json!({})).status, 404);
 
     run_cli(&setup.server, &["import", "seek", "log", "--to", &iso(later_ms * 1000)]);
@@ -277,4 +277,45 @@ fn unreachable_registry_is_retried() {
     registry.restart();
     assert_eq!(wait_for_offsets(&setup.server, "tags", 2)["dead_letters"], 1);
     assert_eq!(setup.rows("SELECT * FROM tags"), ["1,2"]);
+}
+
+#[test]
+fn restore_continues_from_the_offsets_in_the_backup() {
+    let mut setup = Setup::new(&[("log", "table = 'log'\nformat = 'csv'")]);
+    setup.server.restart();
+    setup.server.volt_sql("CREATE TABLE log (number INTEGER)");
+    setup.source.produce("log", 1, [1, 2]);
+    wait_for_offsets(&setup.server, "log", 2);
+    run_cli(&setup.server, &["backup", "copy"]);
+
+    setup.source.produce("log", 1, [3]);
+    wait_for_offsets(&setup.server, "log", 3);
+    setup.server.kill();
+    std::fs::remove_dir_all(setup.server.data_directory()).unwrap();
+
+    setup.server.change_config("partitions = 4", "partitions = 2");
+    programs::run(&mut setup.server.command(&["restore", "copy", "--data-dir", "data", "--partitions", "2"]));
+    setup.server.restart();
+    assert_eq!(wait_for_offsets(&setup.server, "log", 3)["records"], 1);
+    assert_eq!(setup.rows("SELECT * FROM log ORDER BY number"), ["1", "2", "3"]);
+}
+
+#[test]
+fn import_logs_in_and_reports_a_wrong_password() {
+    let dynamic_sections = "[[kafka.topics]]\nname = 'log'\n".to_string();
+    let broker = Server::with(&Settings { dynamic_sections, ..security::secured() });
+    let keys = "table = 'log'
+        properties = { 'security.protocol' = 'sasl_plaintext', 'sasl.mechanism' = 'PLAIN', \
+                       'sasl.username' = 'admin', 'sasl.password' = 'mistaken' }";
+
+    let dynamic_sections = import::section("log", broker.kafka, keys);
+    let mut server = Server::with(&Settings { dynamic_sections, ..Settings::default() });
+    server.volt_sql("CREATE TABLE log (number INTEGER)");
+    let error = wait_for_state(&server, "log", "waiting");
+    assert!(error.contains("SASL authentication error") && !error.contains("mistaken"), "{error}");
+
+    server.stop();
+    server.change_config("mistaken", security::PASSWORD);
+    server.restart();
+    wait_for(&server, "log", |status| status["state"] == "running" && status["lag_records"] == 0);
 }

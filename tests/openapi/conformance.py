@@ -106,7 +106,7 @@ for path in [
     *"health status exports streams admin/backup session users roles api-keys audit packs lists casework".split(),
     *"decisions decisions/summary decisions/totals decisions/{id} decisions/about/{key}".split(),
     *[LEDGER, LEDGER + "/{holder}", POLICY + "/suppressions", POLICY + "/reviews"],
-    *["decisions/drift", POLICY + "/drift"],
+    *["imports", "decisions/drift", POLICY + "/drift"],
 ]:
     send("get", path)
 send("post", POLICY + "/reviews", {"id": "s3", "state": "claimed"})

@@ -157,7 +157,7 @@ impl<'a> RecordReader<'a> {
     ) -> Result<RecordReader<'a>, NoTokenKey> {
         let procedure = &*registered.procedure;
 
-        // A procedure that a deployment has just replaced has no policy, so fall back to the decoder's policy.
+        // A procedure that a deployment has just replaced has no policy, so use the decoder's policy.
         // The batch is rejected later in that case.
         let policy = registered.policy.as_deref().or(decoder_policy);
         let has_tokens = !procedure.token_parameters.is_empty();

@@ -18,6 +18,7 @@ const CONSTRUCTORS: &[(&str, &[&str])] = &[
             "crates/api-postgres/src/session/rows.rs",
             "crates/api-volt/src/system/stats.rs",
             "crates/backup/",
+            "crates/import/src/lib.rs",
             "crates/node/",
             "crates/server/",
             "crates/services/src/status/snapshot_cache.rs",

@@ -5,7 +5,8 @@ use super::{load, read, source, tap, write};
 use crate::{
     compat::tools,
     support::{
-        Settings, cluster::Cluster, http, kafka_client::KafkaClient, programs, server::free_address, wait,
+        Settings, cluster::Cluster, http, import, kafka_client::KafkaClient, programs, server::free_address,
+        wait,
     },
 };
 use serde_json::Value;
@@ -90,12 +91,15 @@ fn alert_expressions(prometheus: &Prometheus) -> Vec<String> {
 
 #[test]
 fn dashboard_and_alert_expressions_return_data() {
-    // A single-node cluster with an export, a backup, a webhook and a consumer group exposes every metric.
+    // A single-node cluster with an import, an export, a backup, a webhook and a consumer group exposes every
+    // metric. It imports one of its own topics.
     let export =
         format!("[[export]]\nname = 'alerts'\nbrokers = '{}'\nstreams = ['FRAUD']\n", free_address());
     let backups = tempfile::tempdir().unwrap();
     let dynamic_sections = format!("{export}[backup]\nto = {:?}\n", backups.path());
     let mut cluster = Cluster::prepare(1, &Settings { dynamic_sections, ..Settings::default() });
+    let import = import::section("idle", cluster.nodes[0].kafka, "table = 'stations'");
+    cluster.nodes[0].change_config("[backup]", &format!("[[kafka.topics]]\nname = 'idle'\n{import}[backup]"));
     let prometheus = Prometheus::scraping(cluster.nodes[0].http);
     cluster.bootstrap();
 

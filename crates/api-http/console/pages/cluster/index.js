@@ -12,8 +12,8 @@ import { OperationButton } from "./operations.js";
 import { Calls, KeyFigures, LargestTables, RecentEvents, StorageTiers } from "./statistics.js";
 
 /**
- * Fetches this node's status, plus that of imports and exports if another node is the leader. They run only on
- * the leader, so the requests are skipped when there is none and cannot block the page during an outage.
+ * Fetches this node's status, plus that of imports and exports if another node is the leader. They run only
+ * on the leader, so the requests are skipped when there is none and cannot block the page during an outage.
  */
 async function readStatus() {
   const status = await get("/api/v1/status");
