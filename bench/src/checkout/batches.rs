@@ -17,7 +17,10 @@ use crate::{
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, net::TcpStream};
+use std::{
+    collections::BTreeMap,
+    net::{SocketAddr, TcpStream},
+};
 
 /// The topic that the policy reads.
 pub(super) const TOPIC: &str = "events";
@@ -115,8 +118,8 @@ pub(super) fn volt(node: &Tollgate, checkouts: &[Checkout], size: usize) -> Resu
         .try_for_each(|batch| exchange(&mut connection, batch.iter().zip(0..).map(encode), |_| ()))
 }
 
-/// Produces the checkouts to one partition of the policy's topic. They are decided when this returns.
-pub(super) fn kafka(node: &Tollgate, checkouts: &[Checkout], size: usize) -> Result<()> {
+/// Produces the checkouts to one partition of the policy's topic, and waits for their acknowledgments.
+pub(super) fn kafka(broker: SocketAddr, checkouts: &[Checkout], size: usize) -> Result<()> {
     let size = size.to_string();
     let properties = [
         // This partitioner sends all records without a key to the same partition.
@@ -126,7 +129,7 @@ pub(super) fn kafka(node: &Tollgate, checkouts: &[Checkout], size: usize) -> Res
         ("max.in.flight.requests.per.connection", "1"),
     ];
 
-    let sender = Sender::connect(node.kafka(), TOPIC, &properties)?;
+    let sender = Sender::connect(broker, TOPIC, &properties)?;
     sender.saturate(checkouts.len() as u64, |index| to_json(&checkouts[index as usize])).map(drop)
 }
 

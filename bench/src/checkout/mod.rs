@@ -4,6 +4,7 @@
 
 mod batches;
 pub(crate) mod gateway;
+mod import;
 mod production;
 pub(crate) mod soak;
 mod systems;
@@ -36,11 +37,12 @@ const DIFFERENT_PERCENT_MAX: f64 = 2.0;
 const PRODUCTION_DIFFERENT_PERCENT_MAX: f64 = 40.0;
 
 /// The pairs of contenders whose CPU time per decision is reported as a ratio.
-const RATIOS: [(Kind, Kind); 4] = [
+const RATIOS: [(Kind, Kind); 5] = [
     (Kind::Tollgate, Kind::RedisHttp),
     (Kind::TollgateLines, Kind::RedisPipelined),
     (Kind::TollgateVolt, Kind::RedisPipelined),
     (Kind::TollgateKafka, Kind::RedisPipelined),
+    (Kind::TollgateImport, Kind::TollgateKafka),
 ];
 
 /// A value of `--contenders`.
@@ -60,6 +62,8 @@ pub(crate) enum Kind {
     TollgateVolt,
     /// Tollgate with batches from a Kafka producer.
     TollgateKafka,
+    /// Tollgate with the same batches, imported from Apache Kafka.
+    TollgateImport,
     /// Redis with pipelined calls.
     RedisPipelined,
 }
@@ -70,7 +74,7 @@ impl Kind {
     }
 
     fn is_batched(self) -> bool {
-        matches!(self, Kind::TollgateLines | Kind::TollgateVolt | Kind::TollgateKafka | Kind::RedisPipelined)
+        !matches!(self, Kind::Tollgate | Kind::Redis | Kind::RedisHttp | Kind::Postgres)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The checkout policy on Tollgate, Redis and PostgreSQL. All three sync their log before they respond.
 
-use super::{Kind, Scenario, batches, gateway, workload::Checkout};
+use super::{Kind, Scenario, batches, gateway, import, workload::Checkout};
 use crate::{
     contenders::{
         Contender, Options,
@@ -9,6 +9,7 @@ use crate::{
         redis::{Persistence, Redis},
         tollgate::{Purpose, Tollgate},
     },
+    kafka::broker::Broker,
     load::connection::Connection,
     machine,
     wire::{
@@ -34,7 +35,8 @@ const LOAD_BATCH: usize = 1_000;
 
 /// A running server with the rules installed.
 pub(super) enum System {
-    Tollgate(Tollgate),
+    /// A node, and the broker that it imports from.
+    Tollgate(Tollgate, Option<Broker>),
     Redis(Redis, Option<Gateway>),
     Postgres(Postgres),
 }
@@ -76,8 +78,12 @@ impl System {
     /// Starts a server, installs the scenario's rules and loads its history.
     pub(super) fn start(kind: Kind, scenario: &Scenario, options: &Options) -> Result<System> {
         Ok(match kind {
-            Kind::Tollgate | Kind::TollgateLines | Kind::TollgateVolt | Kind::TollgateKafka => {
-                let node = Tollgate::start(options, "sync", Purpose::Speed)?;
+            Kind::Tollgate
+            | Kind::TollgateLines
+            | Kind::TollgateVolt
+            | Kind::TollgateKafka
+            | Kind::TollgateImport => {
+                let mut node = Tollgate::start(options, "sync", Purpose::Speed)?;
                 let directory = tempfile::tempdir()?;
                 let pack = directory.path().join("checkouts");
                 let policy = format!("{}\n[kafka]\ntopic = {:?}\n", scenario.policy, batches::TOPIC);
@@ -86,8 +92,9 @@ impl System {
                 std::fs::write(pack.join("checkout.toml"), policy)?;
 
                 node.deploy(&pack)?;
+                let broker = (kind == Kind::TollgateImport).then(|| import::start(&mut node)).transpose()?;
                 batches::volt(&node, &scenario.history, LOAD_BATCH)?;
-                System::Tollgate(node)
+                System::Tollgate(node, broker)
             }
             Kind::Redis | Kind::RedisHttp | Kind::RedisPipelined => {
                 let redis = Redis::start(Persistence::Always, Form::Packed)?;
@@ -112,7 +119,7 @@ impl System {
 
     pub(super) fn version(&self) -> String {
         match self {
-            System::Tollgate(node) => node.version(),
+            System::Tollgate(node, _) => node.version(),
             System::Redis(redis, gateway) => {
                 let front = if gateway.is_some() { ", behind hyper" } else { "" };
                 format!("Redis {}, Lua function, AOF, appendfsync always{front}", redis.version)
@@ -121,10 +128,10 @@ impl System {
         }
     }
 
-    /// Returns the CPU time that all of the system's processes have used.
+    /// Returns the CPU time that all of the system's processes have used, apart from an external broker.
     pub(super) fn cpu_seconds(&self) -> f64 {
         match self {
-            System::Tollgate(node) => machine::cpu_seconds(node.process_id()),
+            System::Tollgate(node, _) => machine::cpu_seconds(node.process_id()),
             System::Redis(redis, gateway) => {
                 let front = gateway.as_ref().map_or(0.0, |gateway| machine::cpu_seconds(gateway.server.id()));
                 machine::cpu_seconds(redis.process_id()) + front
@@ -141,7 +148,7 @@ impl System {
     pub(super) fn connect(&self) -> Result<Connection<Vec<u8>>> {
         let http = |address| Connection::new(TcpStream::connect(address)?, Box::new(HttpCodec));
         match self {
-            System::Tollgate(node) => http(node.http()),
+            System::Tollgate(node, _) => http(node.http()),
             System::Redis(_, Some(gateway)) => http(gateway.address),
             System::Redis(redis, None) => {
                 Connection::new(redis.connect()?, Box::new(PreEncoded(RespCodec(Form::Packed))))
@@ -156,7 +163,7 @@ impl System {
     pub(super) fn encode(&self, checkout: &Checkout) -> Vec<u8> {
         let Checkout { id, card, device, merchant, cents, at_ms, .. } = checkout;
         match self {
-            System::Tollgate(_) | System::Redis(_, Some(_)) => post("/checkout", &to_json(checkout)),
+            System::Tollgate(..) | System::Redis(_, Some(_)) => post("/checkout", &to_json(checkout)),
             System::Redis(_, None) => checkout.redis_command(),
             System::Postgres(_) => {
                 let [id, card, device, merchant] = [id, card, device, merchant].map(String::as_bytes);
@@ -174,13 +181,16 @@ impl System {
         size: usize,
     ) -> Result<Option<Vec<String>>> {
         match (self, kind) {
-            (System::Tollgate(node), Kind::TollgateVolt) => {
+            (System::Tollgate(node, _), Kind::TollgateVolt) => {
                 batches::volt(node, checkouts, size).map(|()| None)
             }
-            (System::Tollgate(node), Kind::TollgateKafka) => {
-                batches::kafka(node, checkouts, size).map(|()| None)
+            (System::Tollgate(node, _), Kind::TollgateKafka) => {
+                batches::kafka(node.kafka(), checkouts, size).map(|()| None)
             }
-            (System::Tollgate(node), _) => batches::json_lines(node, checkouts, size).map(Some),
+            (System::Tollgate(node, Some(broker)), _) => {
+                import::send(node, broker, checkouts, size).map(|()| None)
+            }
+            (System::Tollgate(node, _), _) => batches::json_lines(node, checkouts, size).map(Some),
             (System::Redis(redis, _), _) => batches::redis(redis, checkouts, size).map(Some),
             (System::Postgres(_), _) => bail!("PostgreSQL is not measured with batches"),
         }
@@ -188,14 +198,14 @@ impl System {
 
     /// Returns the action that is stored for each checkout.
     pub(super) fn stored_actions(&self, checkouts: &[Checkout]) -> Result<Vec<String>> {
-        let System::Tollgate(node) = self else { bail!("only Tollgate is queried for its decisions") };
+        let System::Tollgate(node, _) = self else { bail!("only Tollgate is queried for its decisions") };
         batches::stored_actions(node, checkouts)
     }
 
     /// Writes the changed rows to the data files. Redis has only its log, which it rewrites as it grows.
     pub(super) fn checkpoint(&self) -> Result<()> {
         match self {
-            System::Tollgate(node) => node.post("/api/v1/admin/snapshot", "{}"),
+            System::Tollgate(node, _) => node.post("/api/v1/admin/snapshot", "{}"),
             System::Redis(..) => Ok(()),
             System::Postgres(postgres) => postgres.execute("CHECKPOINT"),
         }

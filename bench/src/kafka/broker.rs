@@ -19,15 +19,15 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// An arbitrary 16-byte ID in base64.
 const CLUSTER_ID: &str = "dG9sbGdhdGUtYmVuY2gtMQ";
 
-pub(super) struct Broker {
+pub(crate) struct Broker {
     jars: PathBuf,
-    pub(super) address: SocketAddr,
+    pub(crate) address: SocketAddr,
     _server: Server,
     _directory: TempDir,
 }
 
 impl Broker {
-    pub(super) fn start() -> anyhow::Result<Broker> {
+    pub(crate) fn start() -> anyhow::Result<Broker> {
         let jars = PathBuf::from(JARS);
         ensure!(jars.join("installed").exists(), "Kafka broker not found in {JARS}; run `cargo xtask tools`");
 
@@ -60,7 +60,7 @@ impl Broker {
     }
 
     /// Creates a topic. `setting` is a topic configuration of the form `name=value`, or empty.
-    pub(super) fn create_topic(&self, name: &str, setting: &str) -> anyhow::Result<()> {
+    pub(crate) fn create_topic(&self, name: &str, setting: &str) -> anyhow::Result<()> {
         let mut command = java(&self.jars);
         command.arg("org.apache.kafka.tools.TopicCommand").args(["--create", "--topic", name]);
         command.arg("--bootstrap-server").arg(self.address.to_string());

@@ -4,7 +4,7 @@
 //! Bulk load comes from `rdkafka_performance` (see `generator`). Workloads that need distinct values or a
 //! fixed rate use in-process librdkafka clients (see `sender` and `reader`).
 
-mod broker;
+pub(crate) mod broker;
 mod export;
 mod generator;
 mod latency;
