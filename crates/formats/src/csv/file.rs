@@ -83,6 +83,7 @@ impl<R: BufRead> CsvFile<R> {
     pub fn read_into(&mut self, row: &mut Record) -> Result<bool, ReadError> {
         while self.records.read_into(row)? {
             if row.malformed.is_some() || !row.fields.as_slice().trim_start().is_empty() {
+                self.layout.check_quotes(row)?;
                 self.layout.remove_padding(&mut row.fields);
                 return Ok(true);
             }

@@ -14,6 +14,9 @@ use utoipa::ToSchema;
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_RECORDS: usize = 500;
 
+/// The number of separators from which lines do not resemble rows by chance, as those of a short address can.
+const ROW_SEPARATORS_MIN: usize = 6;
+
 /// The format of a CSV file. An omitted option is detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -106,6 +109,38 @@ impl Layout {
     /// Returns false for the empty text between consecutive spaces.
     pub(super) fn is_field(&self, text: &str) -> bool {
         self.separator != Separator::Space || !text.is_empty()
+    }
+
+    /// Fails if most lines of a quoted field would be whole rows without the quotes. Two stray quotes would
+    /// otherwise hide all rows between them.
+    #[inline]
+    pub(super) fn check_quotes(&self, row: &Record) -> Result<(), ReadError> {
+        let has_breaks = |text: &str| text.as_bytes().contains(&b'\n') || text.as_bytes().contains(&b'\r');
+        if !has_breaks(row.fields.as_slice()) {
+            return Ok(());
+        }
+
+        let separator = char::from(self.separator.byte());
+        let mut first = row.line;
+        for (index, text) in row.fields.iter().enumerate().filter(|(_, text)| has_breaks(text)) {
+            let text = text.replace("\r\n", "\n");
+            let lines = text.split(['\n', '\r']);
+            let mut widths = Vec::from_iter(lines.map(|line| line.split(separator).count()));
+            let breaks = widths.len() - 1;
+            widths[0] += index;
+            widths[breaks] += row.fields.len() - 1 - index;
+            widths.retain(|width| *width > 1);
+
+            let last = first + breaks as u64;
+            let rows = widths.iter().filter(|width| [self.columns, self.fields].contains(width)).count();
+            let separators = rows * self.columns.saturating_sub(1);
+            if rows > 1 && rows * 2 > widths.len() && separators >= ROW_SEPARATORS_MIN {
+                return Err(ReadError::StrayQuotes { first, last });
+            }
+            first = last;
+        }
+
+        Ok(())
     }
 
     /// Removes repeated spaces, and the separators at the end of a row if most rows have them. In other

@@ -41,6 +41,11 @@ pub enum ReadError {
     Io(#[from] std::io::Error),
     #[error("line {line}: quoted field {problem}")]
     OpenQuote { line: u64, field: usize, problem: &'static str },
+    #[error(
+        "line {first}: a quoted field extends to line {last} and contains what look like other rows; remove \
+         the stray quotes on these two lines, or enclose their fields in quotes and double them"
+    )]
+    StrayQuotes { first: u64, last: u64 },
     #[error("line {0} or the next one is too long; shorten its text fields")]
     LongLine(u64),
     #[error("the file is empty; expected a header and at least one row")]

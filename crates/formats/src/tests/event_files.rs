@@ -19,10 +19,13 @@ fn read(data: &[u8], format: &FileFormat) -> Vec<String> {
 
     let mut lines = vec![file.headers.join("|")];
     let mut row = Record::default();
-    while file.read_into(&mut row).unwrap() {
-        lines.push(describe(&row, file.headers.len()));
+    loop {
+        match file.read_into(&mut row) {
+            Ok(true) => lines.push(describe(&row, file.headers.len())),
+            Ok(false) => return lines,
+            Err(error) => return [lines, vec![error.to_string()]].concat(),
+        }
     }
-    lines
 }
 
 #[track_caller]
@@ -68,6 +71,34 @@ fn separators_end_rows_only_if_most_rows_have_them() {
     check("a,b\n1,2,\n3,,\n4,5\n6,7,8", &["a|b", "2: 1|2", "3: 3|", "4: 4|5", "5: 3 fields, 2 expected"]);
     check("a,b,\n1,2\n3,4\n5,6", &["a|b", "2: 1|2", "3: 3|4", "4: 5|6"]);
     check("a,b\n1,2\n3,4\n1,000,", &["a|b", "2: 1|2", "3: 3|4", "4: 3 fields, 2 expected"]);
+}
+
+#[test]
+fn stray_quotes_do_not_hide_rows() {
+    let format = FileFormat::default();
+    for newline in ["\n", "\r\n", "\r"] {
+        for (rows, last) in [
+            ("2,\",x,5 3,b,x,5 4,\",x,5", 5),
+            ("2,\"Joe,x,5 3,55\",x,5", 4),
+            ("2,\"Joe,x,5  3,b,x,5 4,b,55\",5", 6),
+            ("2,b,\"x,5 3,b,x,5 4,55\",x,5", 5),
+        ] {
+            let text = format!("id,shop,note,sum 1,a,x,5 {rows} 8,a,x,5 9,a,x,5").replace(' ', newline);
+            let expected = format!("line 3: a quoted field extends to line {last} ");
+            assert!(read(text.as_bytes(), &format)[2].starts_with(&expected), "{text:?}");
+
+            let first = Chunk::read(text.as_bytes(), true, &format, None, 100).unwrap();
+            let rest = &text.as_bytes()[first.bytes..];
+            let error = Chunk::read(rest, true, &format, Some(first.position), 100).err().unwrap();
+            assert!(error.to_string().starts_with(&expected), "{text:?}");
+        }
+    }
+
+    for note in ["Hello,\n\nit broke, sadly.\nAnn", "a, b, c\nd", "a\nb, c, d, e\nf"] {
+        let text = format!("id,shop,note,sum\n1,a,\"{note}\",5");
+        check(&text, &["id|shop|note|sum", &format!("2: 1|a|{note}|5")]);
+    }
+    check("id,to,sum\n1,\"Li, Bo\nRome, IT\",5", &["id|to|sum", "2: 1|Li, Bo\nRome, IT|5"]);
 }
 
 #[test]
