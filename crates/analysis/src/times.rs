@@ -14,6 +14,13 @@ const EPOCH_SECONDS: std::ops::Range<i128> = 315_532_800..7_258_118_400;
 const DATE_FORMATS: [&str; 3] = ["%Y/%m/%d", "%d.%m.%Y", "%Y-%m-%d"];
 const TIME_FORMATS: [&str; 5] = [" %H:%M:%S%.f", " %H:%M", "", " %H:%M:%S%.f %z", " %H:%M:%S%.f %:z"];
 
+/// The time format of spreadsheets, which count days from December 30, 1899.
+pub const SERIAL_FORMAT: &str = "excel";
+const SERIAL_UNIX_EPOCH: f64 = 25_569.0;
+
+/// The serial numbers from March 1900, before which spreadsheets disagree, to the year 9999.
+const SERIAL_DAYS: std::ops::Range<f64> = 61.0..2_958_466.0;
+
 /// Parses a timestamp in an unambiguous format, and returns microseconds since the Unix epoch. The default
 /// time zone is UTC.
 pub fn parse_time(text: &str) -> Option<i64> {
@@ -38,8 +45,12 @@ pub fn parse_clock(text: &str) -> Option<i64> {
     Some(time.duration_since(jiff::civil::Time::midnight()).as_micros() as i64)
 }
 
-/// Parses a timestamp with a `strptime` format.
+/// Parses a timestamp with a `strptime` format or [`SERIAL_FORMAT`].
 pub fn parse_with(format: &str, text: &str) -> Option<i64> {
+    if format == SERIAL_FORMAT {
+        return parse_serial(text);
+    }
+
     let parsed = strtime::parse(format, text.trim()).ok()?;
     let standard = match parsed.to_timestamp() {
         Ok(instant) => instant.to_string(),
@@ -50,6 +61,13 @@ pub fn parse_with(format: &str, text: &str) -> Option<i64> {
     };
 
     parse_iso8601(&standard)
+}
+
+/// Parses a serial date with a decimal point or comma. Spreadsheets are precise to a millisecond.
+fn parse_serial(text: &str) -> Option<i64> {
+    let days = text.trim().replace(',', ".").parse().ok().filter(|days| SERIAL_DAYS.contains(days))?;
+    let time_ms = (days - SERIAL_UNIX_EPOCH) * (MICROS_PER_DAY / 1000) as f64;
+    Some(time_ms.round() as i64 * 1000)
 }
 
 /// Parses the most common format, `2026-03-02 10:00:00`. The general parser handles the end of a month.
@@ -103,6 +121,9 @@ mod tests {
         }
 
         assert_eq!(parse_with("%m/%d/%Y %I:%M %p", "3/2/2026 10:00 AM"), expected);
+        assert_eq!(parse_with(SERIAL_FORMAT, "46083.4166666667"), expected);
+        assert_eq!(parse_with(SERIAL_FORMAT, "46083,4166666667"), expected);
+        assert_eq!(parse_with(SERIAL_FORMAT, "1772445600"), None);
         assert_eq!(parse_with("%s", "7"), Some(7_000_000));
     }
 

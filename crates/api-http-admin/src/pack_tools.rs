@@ -22,10 +22,11 @@ use tollgate_api_http::{
     routing::{Idempotency, Routes},
 };
 use tollgate_authoring::scaffold::{self, ColumnProfile, FileProfile, PackOptions, Row, Source};
-use tollgate_formats::csv::{FileFormat, FileSample, ReadError};
+use tollgate_formats::csv::{FileFormat, FileSample, ReadError, Separator};
 use tollgate_node::calls::models;
 use tollgate_procedures::Abort;
 use tollgate_services::rules::{deployment::version, pack_tests};
+use tollgate_sys::clock;
 use utoipa::ToSchema;
 
 /// The size of a request with 16 MiB in Base64.
@@ -101,12 +102,17 @@ struct GenerateRequest {
 struct EventSample {
     file: Arc<FileSample>,
     headers: Vec<String>,
+    separator: Option<Separator>,
     is_canceled: Arc<AtomicBool>,
 }
 
 impl Source for EventSample {
     fn headers(&self) -> &[String] {
         &self.headers
+    }
+
+    fn has_semicolons(&self) -> bool {
+        self.separator == Some(Separator::Semicolon)
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> anyhow::Result<u64> {
@@ -161,7 +167,8 @@ fn read_sample(request: &GenerateRequest) -> Result<(EventSample, FileFormat)> {
     }
 
     let (headers, format) = file.header().map_err(unreadable)?;
-    Ok((EventSample { file: Arc::new(file), headers, is_canceled: Arc::default() }, format))
+    let separator = format.separator;
+    Ok((EventSample { file: Arc::new(file), headers, separator, is_canceled: Arc::default() }, format))
 }
 
 impl GenerateRequest {
@@ -241,7 +248,8 @@ async fn generate_pack(
         let generated = FileProfile::read(&source, &options).and_then(|profile| {
             response.rows = profile.rows;
             response.columns = profile.describe();
-            scaffold::generate(&name, &source, profile, &options, &(i64::MIN..i64::MAX), &mut progress)
+            let period = i64::MIN..i64::MAX;
+            scaffold::generate(&name, &source, profile, &options, &period, clock::wall_us(), &mut progress)
         });
 
         match generated {

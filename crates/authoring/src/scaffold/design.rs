@@ -98,6 +98,7 @@ impl Design {
         if file.malformed_rows > 0 {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
         }
+        warnings.extend(file.number_warning.clone());
         warnings.extend(roles.warnings.iter().cloned());
         if entities.is_empty() && !roles.time.is_empty() {
             let remedy = roles.style.instruction("entities");
@@ -151,7 +152,7 @@ impl Design {
             if label.eq_ignore_ascii_case("true") { Some("true") } else { label.strip_suffix(".0") }
         });
         for label in sent.chain(["fraud", "chargeback"]).map(String::from) {
-            if !fraud.contains(&label) && labels.is_none_or(|all| !all.contains(&label)) {
+            if !fraud.contains(&label) && labels.is_none_or(|all| !all.contains_key(&label)) {
                 fraud.push(label);
             }
         }

@@ -25,6 +25,7 @@ pub(super) fn suggest(
     source: &dyn Source,
     design: &mut Design,
     period: &Period,
+    now_us: i64,
     progress: &mut dyn Progress,
 ) -> Result<Suggestions> {
     // A score needs a rule that can reach its levels. This one never matches.
@@ -58,11 +59,25 @@ pub(super) fn suggest(
     let (registry, _) = check(&search.pack)?;
     let policy = policy_in(&registry, name)?;
     let mut log = EventLog::default();
+    let mut future_rows = 0;
     progress.begin("reading events", Some(design.file.rows));
     read(source, &registry, policy, &mut |event, line| {
+        // A local time that is read as UTC can be less than a day ahead.
+        future_rows += u64::from(event.at_us > now_us + MICROS_PER_DAY);
         log.add(policy, event, Location { file: 0, line });
         progress.step().is_ok()
     })?;
+
+    if future_rows > 0 && !design.roles.time.is_empty() {
+        let style = design.roles.style;
+        let option = if design.roles.time_unit_us.is_some() { "time_unit" } else { "time_format" };
+        design.warnings.push(format!(
+            "the event time is in the future in {}; if it is misread, {} or another {}",
+            counted(future_rows, "row"),
+            style.instruction(option),
+            style.name("time")
+        ));
+    }
 
     let mut rejected = Vec::new();
     let in_order = |count, task: &(dyn Fn(usize) + Sync)| (0..count).for_each(task);

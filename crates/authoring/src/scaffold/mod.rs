@@ -36,6 +36,9 @@ pub trait Source {
         None
     }
 
+    /// Returns whether semicolons separate the fields, as is usual where numbers have a decimal comma.
+    fn has_semicolons(&self) -> bool;
+
     /// Visits the well-formed rows while `visit` returns true, and returns the number of rows skipped.
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64>;
 }
@@ -140,7 +143,7 @@ impl FileProfile {
                 values: column
                     .categories()
                     .filter(|_| is_public(column))
-                    .map(|all| all.iter().map(redacted).collect()),
+                    .map(|all| all.keys().map(redacted).collect()),
                 time_formats: column.best_formats().map(|format| format.pattern.clone()).collect(),
             })
             .collect::<Vec<_>>()
@@ -170,11 +173,12 @@ pub fn generate(
     profile: FileProfile,
     options: &PackOptions,
     period: &Period,
+    now_us: i64,
     progress: &mut dyn Progress,
 ) -> Result<Generated> {
     let roles = roles::Roles::find(options, &profile)?;
     let mut design = Design::new(profile, roles);
-    let suggestions = learn::suggest(name, source, &mut design, period, progress)?;
+    let suggestions = learn::suggest(name, source, &mut design, period, now_us, progress)?;
     ensure!(
         !suggestions.rules.is_empty(),
         "no rule fits these columns; {} or {}",

@@ -4,7 +4,7 @@ use super::{PackOptions, Source, time_formats::TimeFormat};
 use crate::names::{self, snake_case};
 use anyhow::{Result, ensure};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 use tollgate_analysis::{
@@ -30,6 +30,9 @@ const CATEGORIES_MAX: usize = 64;
 pub(super) const MONEY: &str = "amount amt cents total price sales revenue value sum betrag bedrag montant importe \
     importo monto valor belopp kwota";
 
+/// Words that indicate a time. Only such a column is taken for serial dates, which resemble postal codes.
+const DATES: &str = "date time datetime timestamp created at ts dt day datum fecha";
+
 const CARD_NUMBERS: &str = "pan cc_num cc_number card_num card_number card_no cardnumber cardno ccnum \
     primary_account_number";
 const SECURITY_CODES: &str =
@@ -45,6 +48,8 @@ pub struct FileProfile {
     pub rows: u64,
     pub(super) malformed_rows: u64,
     pub(super) number_format: NumberFormat,
+    /// A warning that the numbers also fit another format.
+    pub(super) number_warning: Option<String>,
 }
 
 /// The statistics of one column. Each count is the number of values that are valid in that form.
@@ -71,6 +76,11 @@ pub(super) struct Profile {
     codes: u64,
     /// Amounts such as `$1,234.50`, and amounts such as `1.234,50 €`.
     formatted: [u64; 2],
+    /// The first number whose value depends on the format, such as `4.400`.
+    ambiguous: Option<String>,
+    /// Whether an integer from 1 to 999 occurs, and whether a larger one occurs without separators.
+    has_short_integer: bool,
+    has_long_integer: bool,
     times: u64,
     /// Times of day, such as `10:20:30`.
     pub(super) clocks: u64,
@@ -80,6 +90,7 @@ pub(super) struct Profile {
     alphanumerics: u64,
     /// Candidate timestamp formats with their counts.
     pub(super) formats: Vec<TimeFormat>,
+    may_be_serial: bool,
     pub(super) fraction_digits_max: usize,
     pub(super) bytes_max: usize,
     pub(super) has_negative: bool,
@@ -95,7 +106,8 @@ pub(super) struct Profile {
     /// Values that a `TOKEN` column would reject.
     pub(super) untokenizable: u64,
     sample: BTreeSet<u64>,
-    values: BTreeSet<String>,
+    /// The first distinct values with their counts.
+    values: BTreeMap<String, u64>,
 }
 
 impl FileProfile {
@@ -104,15 +116,30 @@ impl FileProfile {
         let file = FileProfile::scan(data, options, options.number_format.unwrap_or_default())?;
 
         // The numbers of a typed file are always plain.
-        match file.guess_number_format().filter(|_| options.number_format.is_none() && data.types().is_none())
-        {
-            Some(format) => FileProfile::scan(data, options, format),
-            None => Ok(file),
+        if options.number_format.is_some() || data.types().is_some() {
+            return Ok(file);
         }
+
+        let (format, ambiguous) = file.guess_number_format(data.has_semicolons());
+        let number_warning = ambiguous.and_then(|column| {
+            let text = column.ambiguous.as_ref()?;
+            let other = if format == NumberFormat::Comma { NumberFormat::Point } else { NumberFormat::Comma };
+            Some(format!(
+                "{text} in {} is read as {}; if it means {}, {} {other}",
+                column.header,
+                number(&plain_number(text, format)?)?,
+                number(&plain_number(text, other)?)?,
+                options.style.instruction("number_format")
+            ))
+        });
+
+        let file =
+            if format == NumberFormat::Plain { file } else { FileProfile::scan(data, options, format)? };
+        Ok(FileProfile { number_warning, ..file })
     }
 
-    /// Returns the format that some column of numbers needs, if any.
-    fn guess_number_format(&self) -> Option<NumberFormat> {
+    /// Returns the format of the numbers, and a column for which that is only the more likely one.
+    fn guess_number_format(&self, has_semicolons: bool) -> (NumberFormat, Option<&Profile>) {
         let with_more = |style: usize| {
             let fits = move |column: &&Profile| {
                 column.is_mostly(column.formatted[style])
@@ -123,12 +150,21 @@ impl FileProfile {
 
         // A list such as `1,2` must not outvote amounts with a decimal point.
         let has_points = with_more(0).next().is_some();
-        if with_more(1).any(|column| !has_points || column.is_named(MONEY)) {
-            return Some(NumberFormat::Comma);
+        let has_commas = with_more(1).any(|column| !has_points || column.is_named(MONEY));
+
+        // Other columns settle the format, but a misread amount is too costly to go unmentioned.
+        let is_settled = has_points || has_commas;
+        let ambiguous = self.columns.iter().filter(|column| column.has_ambiguous_numbers());
+        let ambiguous = ambiguous.filter(|column| !is_settled || column.is_named(MONEY));
+        let ambiguous = ambiguous.min_by_key(|column| !column.is_named(MONEY));
+        let suggests_comma = ambiguous.is_some_and(|column| column.suggests_decimal_comma(has_semicolons));
+        if has_commas || suggests_comma && !is_settled {
+            return (NumberFormat::Comma, ambiguous);
         }
 
         let is_formatted = |it: &Profile| it.is_mostly(it.formatted[0]) && it.formatted[0] > it.numbers;
-        self.columns.iter().any(is_formatted).then_some(NumberFormat::Point)
+        let is_formatted = self.columns.iter().any(is_formatted);
+        (if is_formatted { NumberFormat::Point } else { NumberFormat::Plain }, ambiguous)
     }
 
     fn scan(data: &dyn Source, options: &PackOptions, number_format: NumberFormat) -> Result<FileProfile> {
@@ -139,11 +175,23 @@ impl FileProfile {
             name: snake_case(header),
             declared: data.types().map(|types| types[index]),
             formats: Vec::from_iter(time_format.map(|format| TimeFormat::new(format.to_owned()))),
+            may_be_serial: options.time_unit.is_none()
+                && (names::rank(&snake_case(header), DATES).is_some()
+                    || options.time.as_ref() == Some(header)),
             ..Profile::default()
         });
 
-        let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0, number_format };
+        let columns = columns.collect();
+        let mut file =
+            FileProfile { columns, rows: 0, malformed_rows: 0, number_format, number_warning: None };
         let malformed_rows = data.scan(&mut |row| {
+            // Concatenated files repeat their header, each time with any byte order mark.
+            let text = |index| row(index).unwrap_or_default().trim_start_matches('\u{feff}').trim();
+            if data.headers().iter().enumerate().all(|(index, header)| text(index) == header) {
+                file.malformed_rows += 1;
+                return true;
+            }
+
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
                 if file.rows <= EXAMPLE_ROWS {
@@ -159,7 +207,7 @@ impl FileProfile {
             true
         })?;
 
-        file.malformed_rows = malformed_rows;
+        file.malformed_rows += malformed_rows;
         ensure!(
             file.rows > 0 || malformed_rows == 0,
             "no row has the {} fields of the header; {} if the header is not the first line, or {}",
@@ -187,8 +235,11 @@ impl Profile {
         if self.present <= SAMPLE_VALUES {
             self.sample.insert(hash(text));
         }
-        if self.values.len() <= CATEGORIES_MAX && !self.values.contains(text) {
-            self.values.insert(text.to_owned());
+        if self.values.len() <= CATEGORIES_MAX {
+            match self.values.get_mut(text) {
+                Some(count) => *count += 1,
+                None => drop(self.values.insert(text.to_owned(), 1)),
+            }
         }
 
         self.add_card_data(text);
@@ -197,13 +248,7 @@ impl Profile {
         let plain = plain_number(text, format);
         let number = plain.as_deref().and_then(number);
 
-        // Most columns are ruled out by their first values, which saves parsing the rest.
-        for (count, format) in self.formatted.iter_mut().zip([NumberFormat::Point, NumberFormat::Comma]) {
-            let is_possible = self.present - *count < SAMPLE_VALUES;
-            let is_valid =
-                || number.is_some() && !text.contains(['.', ',']) || plain_number(text, format).is_some();
-            *count += u64::from(is_possible && is_valid());
-        }
+        self.add_formatted_number(text, number.is_some());
 
         let Some((number, text)) = number.zip(plain.as_deref()) else {
             self.uuids += u64::from(text.len() == 36 && parse_uuid(text).is_some());
@@ -229,6 +274,46 @@ impl Profile {
 
         let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         self.fraction_digits_max = self.fraction_digits_max.max(digits);
+    }
+
+    fn add_formatted_number(&mut self, text: &str, is_number: bool) {
+        let has_separator = text.contains(['.', ',']);
+        let mut fits_both = true;
+
+        // Most columns are ruled out by their first values, which saves parsing the rest.
+        for (count, format) in self.formatted.iter_mut().zip([NumberFormat::Point, NumberFormat::Comma]) {
+            let is_possible = self.present - *count < SAMPLE_VALUES;
+            let fits = is_possible && (is_number && !has_separator || plain_number(text, format).is_some());
+            *count += u64::from(fits);
+            fits_both &= fits;
+        }
+
+        if fits_both && has_separator {
+            self.ambiguous.get_or_insert_with(|| text.to_owned());
+        } else if fits_both {
+            let digits = text.bytes().filter(u8::is_ascii_digit).skip_while(|digit| *digit == b'0').count();
+            self.has_short_integer |= (1..=3).contains(&digits);
+            self.has_long_integer |= digits > 3;
+        }
+    }
+
+    /// Returns whether every number with a separator has exactly three digits after it.
+    fn has_ambiguous_numbers(&self) -> bool {
+        self.ambiguous.is_some()
+            && self.formatted[0] == self.formatted[1]
+            && self.is_mostly(self.formatted[0])
+    }
+
+    /// Returns whether ambiguous numbers are more likely to have the format `1.234,5`.
+    fn suggests_decimal_comma(&self, has_semicolons: bool) -> bool {
+        let has_point = self.ambiguous.as_ref().is_some_and(|text| text.contains('.'));
+        match (self.has_long_integer, self.has_short_integer) {
+            // Thousands are not grouped, so the separator starts a fraction.
+            (true, _) => !has_point,
+            // A program that always writes three fractional digits would not write 800.
+            (false, true) => has_point,
+            (false, false) => has_semicolons,
+        }
     }
 
     fn add_card_data(&mut self, text: &str) {
@@ -275,6 +360,7 @@ impl Profile {
     fn add_formatted_time(&mut self, text: &str) {
         if self.formats.is_empty() && self.present <= 10 {
             self.formats.extend(TimeFormat::fitting(text));
+            self.formats.extend(TimeFormat::serial(text).filter(|_| self.may_be_serial));
         }
 
         for format in &mut self.formats {
@@ -306,8 +392,8 @@ impl Profile {
         self.sample.len()
     }
 
-    /// Returns the distinct values, if there are few.
-    pub(super) fn categories(&self) -> Option<&BTreeSet<String>> {
+    /// Returns the distinct values with their counts, if there are few.
+    pub(super) fn categories(&self) -> Option<&BTreeMap<String, u64>> {
         (self.values.len() <= CATEGORIES_MAX).then_some(&self.values)
     }
 
@@ -322,7 +408,8 @@ impl Profile {
     }
 
     pub(super) fn has_only_dates(&self) -> bool {
-        self.has_dates() && self.bytes_max <= "Jan 21, 2026".len() && self.colons == 0
+        let has_clocks = self.colons > 0 || self.fraction_digits_max > 0;
+        self.has_dates() && self.bytes_max <= "Jan 21, 2026".len() && !has_clocks
     }
 
     /// Returns whether the values look like identifiers, such as `C1043` or an IBAN, and not like words.

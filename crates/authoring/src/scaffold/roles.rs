@@ -3,10 +3,15 @@
 use super::{
     OptionStyle, PackOptions,
     profile::{FileProfile, MONEY, Profile, number},
+    time_formats::TimeFormat,
 };
 use crate::{names::snake_case, suggest::REVIEWS_DEFAULT};
 use anyhow::{Context, Result, bail, ensure};
-use tollgate_analysis::mapping::{ROW_INTERVAL_US, TIME_JOINER};
+use tollgate_analysis::{
+    mapping::{ROW_INTERVAL_US, TIME_JOINER},
+    times::SERIAL_FORMAT,
+};
+use tollgate_cel::format_duration;
 use tollgate_rules::model::NumberFormat;
 use tollgate_schema::{
     duration, suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean,
@@ -35,6 +40,10 @@ pub(super) const LABEL_DELAY_DEFAULT_US: i64 = 7 * MICROS_PER_DAY;
 
 /// The number of distinct values from which a column can be a key without being named like one.
 const KEY_VARIETY_MIN: usize = 100;
+
+/// The share of the rows from which a flag more likely marks genuine events than fraud. Some datasets are
+/// balanced, so half is not enough.
+const INVERTED_SHARE: f64 = 0.75;
 
 const LABEL_TIMES: &str = "label labeled labelled known fraud chargeback reported dispute disputed";
 
@@ -182,8 +191,9 @@ impl Roles {
         let mut warnings = Vec::from_iter(time_warning(options, columns, &time)?);
         let label = label.or(free.guess(options.label.is_some(), |column| {
             let rank = column.rank(LABELS)?;
-            let has_values =
-                column.categories().is_some_and(|all| options.fraud.iter().any(|label| all.contains(label)));
+            let has_values = column
+                .categories()
+                .is_some_and(|all| options.fraud.iter().any(|label| all.contains_key(label)));
             (has_values || fraud_values(column).is_some()).then_some((rank, column.name.len()))
         }));
         let missing_label = format!(
@@ -252,7 +262,8 @@ impl Roles {
         let first_time = time.first().map(|index| &columns[*index]).filter(|_| time.len() < 3);
         let unit_us = duration_us(&style.name("time_unit"), options.time_unit.as_deref())?;
         let delay_us = duration_us(&style.name("label_delay"), options.label_delay.as_deref())?;
-        let time_format = first_time.map_or(Ok(None), |column| time_format(column, style, &mut warnings))?;
+        let time_format =
+            first_time.map_or(Ok(None), |column| time_format(column, options, &mut warnings))?;
 
         // Made-up times cannot be compared with the times or delays of labels.
         let (label_time, delay_us, time_unit_us) = if time.is_empty() {
@@ -261,8 +272,14 @@ impl Roles {
             (
                 label_time,
                 delay_us,
-                first_time.map_or(Ok(None), |column| time_unit_us(column, unit_us, style))?,
+                first_time.map_or(Ok(None), |column| time_unit_us(column, unit_us, style, &mut warnings))?,
             )
+        };
+
+        let fraud = match label.map(|index| &columns[index]) {
+            Some(column) if options.fraud.is_empty() => guess_fraud(column, file.rows, style, &mut warnings)?,
+            Some(column) => requested_fraud(column, &options.fraud, style)?,
+            None => Vec::new(),
         };
 
         Ok(Roles {
@@ -278,7 +295,7 @@ impl Roles {
                 .minor_units
                 .unwrap_or(amount.is_some_and(|index| columns[index].is_named("cents minor"))),
             label,
-            fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud, style))?,
+            fraud,
             label_time,
             label_delay_us: label.and(delay_us.or(label_time.is_none().then_some(LABEL_DELAY_DEFAULT_US))),
             reviews_per_day: options.reviews_per_day.unwrap_or(REVIEWS_DEFAULT),
@@ -441,35 +458,70 @@ fn time_warning(options: &PackOptions, columns: &[Profile], time: &[usize]) -> R
     )))
 }
 
-fn time_format(column: &Profile, style: OptionStyle, warnings: &mut Vec<String>) -> Result<Option<String>> {
+fn time_format(
+    column: &Profile,
+    options: &PackOptions,
+    warnings: &mut Vec<String>,
+) -> Result<Option<String>> {
+    let style = options.style;
     let header = &column.header;
-    match Vec::from_iter(column.best_formats())[..] {
-        [first, second, ..] => {
-            let remedy = style.instruction("time_format");
-            for (format, other) in [(first, second), (second, first)] {
-                if let Some(reason) = format.evidence_against(other) {
-                    warnings.push(format!(
-                        "the dates in {header} are read as '{}', because {reason}; if that is wrong, \
-                         {remedy} '{}'",
-                        format.pattern, other.pattern
-                    ));
-                    return Ok(Some(format.pattern.clone()));
-                }
-            }
-
-            bail!("the dates in {header} are ambiguous; {remedy} '{}' or '{}'", first.pattern, second.pattern)
-        }
-        [format] => Ok(Some(format.pattern.clone())),
-        [] if column.has_dates() || column.is_mostly(column.numbers) => Ok(None),
-        [] => bail!(
+    let remedy = style.instruction("time_format");
+    let formats = Vec::from_iter(column.best_formats());
+    if formats.is_empty() {
+        ensure!(
+            column.has_dates() || column.is_mostly(column.numbers),
             "cannot read {header} as timestamps; use a matching {}, or another {}",
             style.name("time_format"),
             style.name("time")
-        ),
+        );
+        return Ok(None);
     }
+
+    // Most dates with a two-digit year also fit with the year first, so that reading needs evidence.
+    let mut rivals = formats.iter().copied().filter(|format| !format.has_short_year_first());
+    let is_best = |format: &&TimeFormat| {
+        rivals
+            .clone()
+            .all(|rival| rival.pattern == format.pattern || format.evidence_against(rival).is_some())
+    };
+    let Some(format) = formats.iter().copied().rev().find(is_best) else {
+        let patterns = Vec::from_iter(formats.iter().map(|format| format!("'{}'", format.pattern)));
+        bail!("the dates in {header} are ambiguous; {remedy} {}", patterns.join(" or "));
+    };
+
+    let pattern = &format.pattern;
+    let is_other = |other: &&TimeFormat| other.pattern != *pattern;
+    let rival = rivals.find(is_other);
+    let undecided = formats.iter().copied().filter(is_other).find(|it| format.evidence_against(it).is_none());
+    if let Some(other) = undecided.or(rival) {
+        let reason = format.evidence_against(other).unwrap_or("that is more common");
+        warnings.push(format!(
+            "the dates in {header} are read as '{pattern}', because {reason}; if that is wrong, {remedy} '{}'",
+            other.pattern
+        ));
+    } else if let Some(other) = column.formats.iter().find(|other| other.casts_doubt_on(format)) {
+        warnings.push(format!(
+            "the dates in {header} are out of order as '{pattern}', but the {} that fit '{}' are in order; if \
+             the column mixes both formats, convert it to one",
+            other.count, other.pattern
+        ));
+    } else if pattern == SERIAL_FORMAT && options.time_format.is_none() {
+        warnings.push(format!(
+            "the numbers in {header} are read as the serial dates of a spreadsheet; if they count from another \
+             start, {}",
+            style.instruction("time_unit")
+        ));
+    }
+
+    Ok(Some(pattern.clone()))
 }
 
-fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> Result<Option<i64>> {
+fn time_unit_us(
+    column: &Profile,
+    given_us: Option<i64>,
+    style: OptionStyle,
+    warnings: &mut Vec<String>,
+) -> Result<Option<i64>> {
     ensure!(
         given_us.is_none_or(|unit_us| unit_us > 0 && column.is_mostly(column.numbers)),
         "{} must be positive and requires numbers in {}; correct or omit it",
@@ -477,33 +529,78 @@ fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> 
         column.header
     );
 
+    if given_us.is_some() || has_times(column) {
+        return Ok(given_us);
+    }
+
     let units = [("step hour hours", 3600), ("day days date", 86_400), ("minute minutes", 60)];
     let seconds = units.iter().find(|(words, _)| column.is_named(words)).map_or(1, |unit| unit.1);
-    Ok(given_us.or((!has_times(column)).then_some(seconds * 1_000_000)))
+    let unit_us = seconds * 1_000_000;
+    warnings.push(format!(
+        "the unit of {} is guessed to be {}, and all windows, label delays and figures per day depend on it; \
+         if that is wrong, {}",
+        column.header,
+        format_duration(unit_us),
+        style.instruction("time_unit")
+    ));
+    Ok(Some(unit_us))
 }
 
-/// Returns the labels that mean fraud, as the file spells them.
-fn fraud(column: &Profile, requested: &[String], style: OptionStyle) -> Result<Vec<String>> {
-    let header = &column.header;
-    let Some(values) = column.categories() else {
-        ensure!(
-            !requested.is_empty(),
-            "{header} has too many distinct labels; {}, or another {}",
-            style.instruction("fraud"),
-            style.name("label")
-        );
-        return Ok(requested.to_vec());
-    };
+fn listed<'a>(labels: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(labels.into_iter().map(String::as_str)).join(", ")
+}
 
-    let all = values.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    if requested.is_empty() {
-        return fraud_values(column).with_context(|| {
-            format!(
-                "cannot determine which labels in {header} mean fraud; {} with any of: {all}",
-                style.instruction("fraud")
-            )
-        });
+/// Guesses the labels that mean fraud, and warns if they are the majority or if other labels may mean it too.
+fn guess_fraud(
+    column: &Profile,
+    rows: u64,
+    style: OptionStyle,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>> {
+    let header = &column.header;
+    let remedy = style.instruction("fraud");
+    let values = column.categories().with_context(|| {
+        format!("{header} has too many distinct labels; {remedy}, or another {}", style.name("label"))
+    })?;
+    let fraud = fraud_values(column).with_context(|| {
+        let all = listed(values.keys());
+        format!("cannot determine which labels in {header} mean fraud; {remedy} with any of: {all}")
+    })?;
+
+    let share = fraud.iter().filter_map(|label| values.get(label)).sum::<u64>() as f64 / rows as f64;
+    let percent = (share * 100.0).round();
+    let others = Vec::from_iter(values.keys().filter(|label| !fraud.contains(label)).cloned());
+    let fraud_list = listed(&fraud);
+    let other_list = listed(&others);
+
+    let is_flag = |label: &String| number(label).is_some() || parse_boolean(label).is_some();
+    if share > INVERTED_SHARE && !others.is_empty() && values.keys().all(is_flag) {
+        warnings.push(format!(
+            "{header} is {fraud_list} in {percent}% of the rows, so the rarer {other_list} counts as fraud; if \
+             that is wrong, {remedy}"
+        ));
+        return Ok(others);
     }
+
+    if share > 0.5 {
+        warnings.push(format!(
+            "{percent}% of the rows count as fraud, because {header} is {fraud_list}; if that is wrong, {remedy}"
+        ));
+    } else if others.len() > 1 {
+        warnings.push(format!(
+            "these labels in {header} count as genuine: {other_list}; if any means fraud, {remedy} with all \
+             that do"
+        ));
+    }
+
+    Ok(fraud)
+}
+
+/// Returns the requested labels as the file spells them.
+fn requested_fraud(column: &Profile, requested: &[String], style: OptionStyle) -> Result<Vec<String>> {
+    let header = &column.header;
+    let Some(values) = column.categories() else { return Ok(requested.to_vec()) };
+    let all = listed(values.keys());
 
     let mut found = Vec::new();
     for wanted in requested {
@@ -511,7 +608,7 @@ fn fraud(column: &Profile, requested: &[String], style: OptionStyle) -> Result<V
             label.eq_ignore_ascii_case(wanted)
                 || number(label).is_some_and(|value| Some(value) == number(wanted))
         };
-        let spellings: Vec<_> = values.iter().filter(is_same).cloned().collect();
+        let spellings: Vec<_> = values.keys().filter(is_same).cloned().collect();
         ensure!(
             !spellings.is_empty(),
             "{}: {header} never has the value {wanted}; use any of: {all}",
@@ -530,7 +627,7 @@ pub(super) fn fraud_values(column: &Profile) -> Option<Vec<String>> {
     }
 
     let values = column.categories()?;
-    let with = |meaning| values.iter().filter(move |value| means_fraud(value) == Some(meaning));
+    let with = |meaning| values.keys().filter(move |value| means_fraud(value) == Some(meaning));
     let fraud = Vec::from_iter(with(true).cloned());
     match (with(false).next(), &fraud[..]) {
         // A short file may have no fraud.

@@ -1,11 +1,14 @@
-//! The date formats that fit a column, and the evidence that shows whether the day or the month comes first.
+//! The date formats that fit a column, and the evidence that shows the order of the day, month and year.
 
 use std::cmp::Ordering;
-use tollgate_analysis::times::parse_with;
+use tollgate_analysis::times::{SERIAL_FORMAT, parse_with};
 use tollgate_schema::timestamp::{Date, MICROS_PER_DAY};
 
 /// The years 1980 to 2099. The range excludes misreadings, such as a two-digit year as `%Y`.
 const PLAUSIBLE_US: std::ops::Range<i64> = 315_532_800_000_000..4_102_444_800_000_000;
+
+/// The start of 2040. Larger numbers are more likely to count seconds than to be serial dates.
+const SERIAL_END_US: i64 = 2_208_988_800_000_000;
 
 /// The number of changes in one direction from which a file is not sorted by chance.
 const SORTED_STEPS_MIN: u64 = 8;
@@ -55,6 +58,9 @@ impl TimeFormat {
             "%d-%b-%Y",
             "%d %b %Y",
             "%b %d, %Y",
+            "%y/%m/%d",
+            "%y-%m-%d",
+            "%y.%m.%d",
         ];
         let clocks = ["", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p"];
         let separated = dates.into_iter().flat_map(move |date| clocks.map(|clock| format!("{date}{clock}")));
@@ -62,8 +68,39 @@ impl TimeFormat {
         all.map(TimeFormat::new).filter(move |format| format.parse(text).is_some())
     }
 
+    /// Returns the format of a spreadsheet's serial dates, if it fits a value.
+    pub(super) fn serial(text: &str) -> Option<TimeFormat> {
+        Some(TimeFormat::new(SERIAL_FORMAT.to_owned())).filter(|format| format.parse(text).is_some())
+    }
+
     fn parse(&self, text: &str) -> Option<i64> {
-        parse_with(&self.pattern, text).filter(|time_us| PLAUSIBLE_US.contains(time_us))
+        let time_us = parse_with(&self.pattern, text).filter(|time_us| PLAUSIBLE_US.contains(time_us))?;
+        (time_us < SERIAL_END_US || self.pattern != SERIAL_FORMAT).then_some(time_us)
+    }
+
+    /// Returns whether a two-digit year comes first, which is rare enough to need evidence.
+    pub(super) fn has_short_year_first(&self) -> bool {
+        self.pattern.starts_with("%y")
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.steps.contains(&0)
+    }
+
+    fn has_enough_steps(&self) -> bool {
+        self.steps.iter().sum::<u64>() >= SORTED_STEPS_MIN
+    }
+
+    fn span_us(&self) -> i64 {
+        self.last_us.saturating_sub(self.first_us)
+    }
+
+    /// Returns whether this format, although it fits fewer values, reads them more plausibly than `chosen`.
+    pub(super) fn casts_doubt_on(&self, chosen: &TimeFormat) -> bool {
+        self.is_sorted()
+            && self.has_enough_steps()
+            && !chosen.is_sorted()
+            && self.span_us() < chosen.span_us()
     }
 
     pub(super) fn add(&mut self, text: &str) {
@@ -83,14 +120,17 @@ impl TimeFormat {
 
     /// Returns the reason to prefer this format to another that fits the same values, if there is one.
     pub(super) fn evidence_against(&self, other: &TimeFormat) -> Option<&'static str> {
-        let is_sorted = |format: &TimeFormat| format.steps.contains(&0);
-        if is_sorted(self) != is_sorted(other) && self.steps.iter().sum::<u64>() >= SORTED_STEPS_MIN {
-            return is_sorted(self).then_some("only that puts the rows in order");
+        // Dates that were sorted as text are in order if their first number is taken for the year.
+        if self.has_short_year_first() && self.span_us() > other.span_us() {
+            return None;
+        }
+
+        if self.is_sorted() != other.is_sorted() && self.has_enough_steps() {
+            return self.is_sorted().then_some("only that puts the rows in order");
         }
 
         // Monthly records are as common as daily ones.
-        let span_us = |format: &TimeFormat| format.last_us - format.first_us;
-        let is_compact = span_us(self) * SPAN_FACTOR < span_us(other) && !other.is_monthly;
-        is_compact.then_some("otherwise the events would be on one day of each month")
+        let is_compact = self.span_us() * SPAN_FACTOR < other.span_us() && !other.is_monthly;
+        is_compact.then_some("otherwise the events would be on a few days that are far apart")
     }
 }

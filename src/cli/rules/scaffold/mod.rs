@@ -26,6 +26,7 @@ use tollgate_formats::csv::{FileFormat, Separator, TextEncoding};
 use tollgate_node::settings::packs;
 use tollgate_rules::model::{NumberFormat, iso};
 use tollgate_schema::types::Type;
+use tollgate_sys::clock;
 
 #[derive(Args)]
 pub(super) struct Scaffold {
@@ -100,6 +101,10 @@ impl Source for FileSource<'_> {
 
     fn types(&self) -> Option<&[Type]> {
         self.header.types.as_deref()
+    }
+
+    fn has_semicolons(&self) -> bool {
+        self.header.format().is_some_and(|format| format.separator == Some(Separator::Semicolon))
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
@@ -187,6 +192,7 @@ impl Scaffold {
             profile,
             &options,
             &self.period.range(),
+            clock::wall_us(),
             &mut ProgressDisplay::default(),
         )
     }

@@ -106,6 +106,7 @@ fn supplies_ids_and_times_for_simulated_data() {
     assert_contains(&text, &["200 events, 10 frauds, second at 2000-01-01T01:00:00"]);
 
     let text = generate("Time,V1,Amount,Class", |index| format!("{index}.0,-1e-3,{index},0"), "");
+    assert_contains(&text, &["the unit of Time is guessed to be 1s"]);
     assert_contains(&text, &["pass --entity", "200 events, 0 frauds, second at 2000-01-01T00:00:01"]);
 }
 
@@ -209,6 +210,87 @@ fn order_or_span_resolves_ambiguous_dates() {
     let (monthly, _temporary) =
         command("date,amount", |index| format!("1/{}/2026,{index}", index / 20 + 1), "");
     assert_contains(&monthly.run().unwrap_err().to_string(), &["ambiguous; pass --time-format"]);
+}
+
+#[test]
+fn two_digit_year_comes_first_only_with_evidence() {
+    let dates =
+        |date: fn(u32) -> String| generate("date,amount", |index| format!("{},{index}", date(index)), "");
+    let text = dates(|index| format!("19/{:02}/{:02} 09:30", index / 100 + 3, index % 100 / 4 + 1));
+    assert_contains(&text, &["read as '%y/%m/%d %H:%M'", "second at 2019-03-01T09:30"]);
+
+    let text = dates(|index| format!("{:02}/{:02}/19", index % 100 / 4 + 1, index / 100 + 3));
+    assert!(!text.contains("read as") && text.contains("second at 2019-03-01"), "{text}");
+
+    let sorted_as_text = dates(|index| format!("{:02}/{:02}/19", index / 8 + 1, index % 8 / 4 + 3));
+    assert_contains(&sorted_as_text, &["second at 2019-03-01"]);
+    assert_contains(&dates(|_| "15/03/19".into()), &["read as '%d/%m/%y', because that is more common"]);
+}
+
+#[test]
+fn implausible_times_cause_a_warning() {
+    let mixed = |index| match (index / 100 + 3, index % 100 / 4 + 1) {
+        (month, day @ ..=12) => format!("{month}/{day}/2019,{index}"),
+        (month, day) => format!("{day}/{month}/2019,{index}"),
+    };
+    assert_contains(&generate("date,amount", mixed, ""), &["out of order as '%d/%m/%Y', but the 96"]);
+
+    let row = |index| format!("{}-03-02,{index}", if index < 190 { 2019 } else { 2099 });
+    assert_contains(&generate("date,amount", row, ""), &["in the future in 10 rows"]);
+}
+
+#[test]
+fn reads_the_serial_dates_of_spreadsheets() {
+    let row = |index| format!("{},{index},{}", 43_525.0 + f64::from(index) / 4.0, 43_000 + index);
+    let text = generate("time,amount,branch", row, "");
+    assert_contains(&text, &["time_format = \"excel\"", "serial dates", "second at 2019-03-01T06:00"]);
+    assert_contains(&text, &["branch BIGINT"]);
+
+    let text = generate("time,amount,branch", row, "--time-unit 1s");
+    assert!(!text.contains("guessed") && text.contains("second at 2000-01-01T12:05"), "{text}");
+}
+
+#[test]
+fn evidence_decides_whether_three_digits_are_a_fraction() {
+    for (separator, usual, rare, expected) in [
+        (
+            ",",
+            "4.400",
+            "800",
+            "4.400 in amount is read as 4400; if it means 4.4, pass --number-format 1,234.5",
+        ),
+        (",", "4.400", "12.000", "is read as 4.4; if it means 4400, pass --number-format 1.234,5"),
+        (";", "4.400", "12.000", "is read as 4400;"),
+        (";", "4.400", "1200", "is read as 4.4;"),
+        (";", "4,400", "800", "is read as 4400;"),
+        (";", "4,400", "12,000", "is read as 4.4;"),
+        ("|", "4,400", "12,000", "is read as 4400;"),
+    ] {
+        let row = |index| format!("2019-03-01{separator}{}", if index < 190 { usual } else { rare });
+        assert_contains(&generate(&format!("date{separator}amount"), row, ""), &[expected]);
+    }
+
+    let row = |index| format!("2019-03-01;{}", if index < 190 { "4.400" } else { "0.125" });
+    let text = generate("date;amount", row, "");
+    assert!(!text.contains("number_format") && !text.contains("read as"), "{text}");
+}
+
+#[test]
+fn doubtful_labels_cause_a_warning() {
+    let labels = |usual: &str, rare: [&str; 2], options| {
+        let row = |index: u32| match index as usize {
+            50 => "date,amount,label".to_owned(),
+            index => format!("2019-03-01,{index},{}", rare.get(index % 20).unwrap_or(&usual)),
+        };
+        generate("date,amount,label", row, options)
+    };
+
+    assert_contains(&labels("1", ["0"; 2], ""), &["the rarer 0 counts as fraud", "199 events, 20 frauds"]);
+    assert_contains(&labels("1", ["-1"; 2], ""), &["the rarer -1 counts as fraud", " 20 frauds"]);
+    assert_contains(&labels("1", ["0"; 2], "--fraud 1"), &["179 frauds"]);
+    assert_contains(&labels("fraud", ["ok"; 2], ""), &["90% of the rows count as fraud", "179 frauds"]);
+    assert_contains(&labels("legit", ["fraud", "ATO"], ""), &["count as genuine: ATO, legit; if"]);
+    assert!(!labels("0", ["1"; 2], "").contains("--fraud"));
 }
 
 #[test]

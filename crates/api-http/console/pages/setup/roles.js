@@ -59,6 +59,7 @@ export function withLabels(message) {
     separator: "Separator",
     skip: "Lines to skip",
     time_format: "Time format",
+    time_unit: "Time unit",
     label_delay: "Label delay",
     number_format: "Number format",
     reviews_per_day: "Reviews per day",
