@@ -75,6 +75,12 @@ pub fn count<'e>(examples: impl IntoIterator<Item = &'e Example>) -> Counts {
     counts
 }
 
+/// Returns the examples, of some in time order, that are old enough for all labels to have arrived.
+pub fn mature(examples: &[Example]) -> &[Example] {
+    let length = examples.iter().take_while(|example| example.truth != Truth::Recent).count();
+    &examples[..length]
+}
+
 /// Returns a round number that at most about `share` of the events exceed, unless the column has no values.
 pub fn outlier_threshold(examples: &[Example], column: usize, share: f64) -> Option<f32> {
     let values = examples.iter().map(|example| (example.values[column], example.weight));
@@ -154,8 +160,7 @@ impl<'e> Learner<'e> {
     /// enough for all labels to have arrived, or if too many of those have the same time.
     pub fn new(examples: &'e [Example], scales: &[Scale]) -> Option<Learner<'e>> {
         // Where genuine events are still unknown, only fraud has labels, and every rule would look precise.
-        let mature = examples.iter().take_while(|example| example.truth != Truth::Recent).count();
-        let examples = &examples[..mature];
+        let examples = mature(examples);
 
         let frauds = Vec::from_iter(examples.iter().filter(|example| example.truth == Truth::Fraud));
         if frauds.len() < FRAUDS_MIN {
@@ -180,9 +185,9 @@ impl<'e> Learner<'e> {
     }
 
     /// Returns whether a column predicts fraud too well to have been known at the time of the event: values
-    /// that occur only with fraud identify much of it, or the column is filled only for fraud.
-    pub fn leaks_label(&self, column: usize) -> bool {
-        let Some(column) = &self.columns[column] else { return false };
+    /// that occur only with fraud identify much of it, or the column is filled or nonzero only for fraud.
+    pub fn leaks_label(&self, index: usize) -> bool {
+        let Some(column) = &self.columns[index] else { return false };
         let histogram = column.histogram(&self.all_rows(), &self.totals);
         let sum = |bins: &mut dyn Iterator<Item = &Totals>| {
             bins.fold(Totals::default(), |sum, bin| sum.plus(bin, 1.0))
@@ -193,9 +198,17 @@ impl<'e> Learner<'e> {
         let pure = sum(&mut histogram.iter().filter(|bin| is_pure(bin)));
         let present = all.plus(&histogram[usize::from(MISSING)], -1.0);
 
+        // Some exports write zero for a missing number, such as the amount of a refund.
+        let rows = self.learning.iter().zip(&self.totals);
+        let nonzero = sum(&mut rows.filter(|(it, _)| it.values[index].abs() > 0.0).map(|(_, totals)| totals));
+        let is_zero_unless_fraud = column.scale == Scale::Number
+            && nonzero.support >= SUPPORT_MIN
+            && nonzero.fraud >= nonzero.known * 0.95
+            && nonzero.known - nonzero.fraud <= (all.known - all.fraud) * 0.01;
+
         // An extreme number, such as an amount, can legitimately be all fraud. A category hardly ever is.
         let share_max = if column.scale == Scale::Category { 0.1 } else { 0.5 };
-        pure.fraud >= all.fraud * share_max || is_pure(&present)
+        pure.fraud >= all.fraud * share_max || is_pure(&present) || is_zero_unless_fraud
     }
 
     /// Returns the precision of a condition on its own, in parts per million.
@@ -483,6 +496,20 @@ mod tests {
         }
 
         assert!(Learner::new(&examples, &SCALES).unwrap().leaks_label(1));
+    }
+
+    #[test]
+    fn detects_a_number_that_is_zero_except_for_some_fraud() {
+        let leaks = |is_set: fn(i64) -> bool| {
+            let mut examples = examples(|at_us, _| at_us % 20 == 0);
+            for example in &mut examples {
+                example.values[0] *= f32::from(is_set(example.at_us));
+            }
+            Learner::new(&examples, &SCALES).unwrap().leaks_label(0)
+        };
+
+        assert!(leaks(|at_us| at_us % 100 == 0 || at_us == 1));
+        assert!(!leaks(|at_us| at_us % 100 < 2));
     }
 
     #[test]

@@ -327,12 +327,7 @@ impl Search {
             self.add_learned(&learner, &rules, data, &mut result);
             used.extend(rules.iter().flat_map(|rule| &rule.conditions).map(|condition| condition.column));
         } else {
-            result.warnings.push(format!(
-                "too little data to learn rules: at least {FRAUDS_MIN} events that the current rules accept \
-                 must be labeled as fraud, have different times and be older than the label delay, but {} \
-                 are labeled as fraud",
-                count(&data.examples).frauds.count
-            ));
+            result.warnings.push(too_little_data(&data.examples));
         }
 
         if self.is_new_pack && result.rules.is_empty() {
@@ -520,6 +515,25 @@ impl Search {
         files.retain(|name, text| self.original[name] != *text);
         Ok(files)
     }
+}
+
+/// Explains why no rules can be learned from the examples.
+fn too_little_data(examples: &[Example]) -> String {
+    let all = count(examples).frauds.count;
+    let mature = count(covering::mature(examples)).frauds.count;
+    if mature >= FRAUDS_MIN as u64 {
+        return format!(
+            "too little data to learn rules: too many of the {mature} frauds have the same time, so none are \
+             left for validation"
+        );
+    }
+
+    let recent =
+        if all > mature { format!(", and {} more are too recent", all - mature) } else { String::new() };
+    format!(
+        "too little data to learn rules: at least {FRAUDS_MIN} frauds that the current rules accept must be \
+         older than the label delay, but there are {mature}{recent}"
+    )
 }
 
 /// Returns whether a value describes what became of an event, as in a status column.
