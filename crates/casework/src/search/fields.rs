@@ -73,7 +73,8 @@ message! {
 pub enum ConditionError {
     #[error(
         "condition {0} is malformed: expected a field, one of = != < <= > >=, and a value, as in \
-         country=DE,amount>=100; put a value in double quotes if it is empty or contains any of ,\"=!<>"
+         country=DE,amount>=100; put a value in double quotes if it is empty, starts with a single quote or \
+         contains any of ,\"=!<>"
     )]
     Syntax(usize),
     #[error("there are too many conditions: the limit is {CONDITIONS_MAX}")]
@@ -124,6 +125,11 @@ impl Condition {
         } else {
             let length = rest.find(RESERVED).unwrap_or(rest.len());
             let word = Some(rest[..length].trim_end()).filter(|word| !word.is_empty())?;
+
+            // Single quotes would become part of the value, which would silently match nothing.
+            if word.starts_with('\'') {
+                return None;
+            }
             ((word != "null").then(|| word.to_string()), length)
         };
 
@@ -356,7 +362,8 @@ mod tests {
 
     #[test]
     fn malformed_conditions_are_rejected() {
-        for text in ["", "a", "=1", "a=", "a!1", "a<>1", "a=>1", "a=\"x", "a=\"x\"y", "a=1 and b=2"] {
+        for text in ["", "a", "=1", "a=", "a!1", "a<>1", "a=>1", "a=\"x", "a=\"x\"y", "a='x'", "a=1 and b=2"]
+        {
             assert_eq!(Condition::parse_list(text), Err(ConditionError::Syntax(1)), "{text}");
         }
 
