@@ -109,9 +109,11 @@ impl Source {
             (Box::new(file), total)
         };
         let read_bytes = Arc::new(AtomicU64::new(0));
-        let input = Counting { inner, read_bytes: read_bytes.clone() };
+        let mut input = BufReader::new(Counting { inner, read_bytes: read_bytes.clone() });
 
-        let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
+        // The next read reports any error.
+        let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"))
+            || input.fill_buf().is_ok_and(|start| start.starts_with(&[0x1f, 0x8b]));
         let input: Box<dyn Read> =
             if compressed { Box::new(ReadAhead::new(MultiGzDecoder::new(input))?) } else { Box::new(input) };
         Ok(Source { reader: BufReader::with_capacity(BUFFER_BYTES, input), total_bytes, read_bytes })
@@ -147,7 +149,10 @@ mod tests {
         encoder.write_all(text.as_bytes()).unwrap();
         encoder.finish().unwrap();
 
-        for path in [plain, compressed] {
+        let misnamed = temporary.path().join("b.csv");
+        std::fs::copy(&compressed, &misnamed).unwrap();
+
+        for path in [plain, compressed, misnamed] {
             let source = Source::open(&path).unwrap();
             let total = source.total_bytes;
             let read = source.read_bytes.clone();
