@@ -440,6 +440,11 @@ impl ColumnMapping {
         ColumnMapping { numeric_columns, ..self }
     }
 
+    /// Returns whether the event times count from an arbitrary start.
+    pub fn has_made_up_dates(&self) -> bool {
+        self.has_row_times || self.options.time_unit_us.is_some()
+    }
+
     /// Returns the indexes of the columns from which event values are read.
     pub fn event_columns(&self) -> Vec<usize> {
         let column =

@@ -158,6 +158,7 @@ impl FileReplay<'_> {
                 eprintln!("warning: {}: {}", path.display(), sanitized(warning));
             }
 
+            log.has_made_up_dates |= mapping.has_made_up_dates();
             while file.advance()? {
                 let line = file.data.line();
                 match mapping.read(policy, Some(&key), file.rows, |column| file.data.cell(column), buffer) {

@@ -71,6 +71,8 @@ impl Dictionary {
 pub struct EventLog<'p> {
     /// Overrides the label delay of the policies.
     pub label_delay_us: Option<i64>,
+    /// Whether some times count from an arbitrary start.
+    pub has_made_up_dates: bool,
     pub(super) policies: Vec<&'p Policy>,
     /// The encoding of each policy's events.
     layouts: Vec<(Layout, Vec<Type>)>,
