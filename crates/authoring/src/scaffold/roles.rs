@@ -237,26 +237,7 @@ impl Roles {
             is_currency.then_some(column.name.len())
         }));
 
-        if let Some(column) = amount.map(|index| &columns[index])
-            && !has_amounts(column)
-        {
-            bail!(
-                "{}: {} does not hold numbers; use another column, or none",
-                style.name("amount"),
-                column.header
-            );
-        }
-        if let Some(column) = label_time.map(|index| &columns[index])
-            && column.present > 0
-            && !has_times(column)
-        {
-            bail!(
-                "{}: {} does not hold timestamps; use another column or {}",
-                style.name("label_time"),
-                column.header,
-                style.name("label_delay")
-            );
-        }
+        check_contents(amount.map(|index| &columns[index]), label_time.map(|index| &columns[index]), style)?;
 
         // The year, month and day need no format.
         let first_time = time.first().map(|index| &columns[*index]).filter(|_| time.len() < 3);
@@ -308,6 +289,33 @@ impl Roles {
     pub(super) fn has_derived_time(&self) -> bool {
         self.time.len() > 1 || self.time_unit_us.is_some()
     }
+}
+
+/// Checks that the column of amounts holds numbers, and that the column of label times holds timestamps.
+fn check_contents(amount: Option<&Profile>, label_time: Option<&Profile>, style: OptionStyle) -> Result<()> {
+    if let Some(column) = amount
+        && !has_amounts(column)
+    {
+        bail!(
+            "{}: {} does not hold numbers; use another column, or none",
+            style.name("amount"),
+            column.header
+        );
+    }
+
+    if let Some(column) = label_time
+        && column.present > 0
+        && !has_times(column)
+    {
+        bail!(
+            "{}: {} does not hold timestamps; use another column or {}",
+            style.name("label_time"),
+            column.header,
+            style.name("label_delay")
+        );
+    }
+
+    Ok(())
 }
 
 fn guess_amount(
