@@ -568,3 +568,12 @@ CREATE TABLE TOLLGATE_IMPORT_CLOCKS (
   AT             TIMESTAMP           NOT NULL,
   PRIMARY KEY (NAME)
 ) USING TTL 7 DAYS ON COLUMN AT;
+
+-- The keys that this database holds, if it is a cell. It has one row, and is stored in partition 0.
+CREATE TABLE TOLLGATE_CELL (
+  KEY_COLUMN       VARCHAR(128 BYTES)     NOT NULL,
+  PARTITIONER      VARCHAR(16 BYTES)      NOT NULL,
+  TOPIC_PARTITIONS INTEGER                NOT NULL,
+  PARTITIONS       VARCHAR(1048576 BYTES) NOT NULL,  -- such as 0-2,7
+  PRIMARY KEY (KEY_COLUMN)
+);

@@ -1,6 +1,7 @@
 //! Errors that roll back a transaction and are returned to the caller.
 
 use crate::parameter::ParameterError;
+use tollgate_schema::cell::WrongCell;
 use tollgate_sql::SqlError;
 use tollgate_storage::{WriteError, dynamic::DynamicError};
 
@@ -19,6 +20,9 @@ pub enum Abort {
     /// A write violated a constraint.
     #[error(transparent)]
     Write(#[from] WriteError),
+    /// The key of the call, or of a row that it wrote, belongs to another cell.
+    #[error(transparent)]
+    WrongCell(#[from] Box<WrongCell>),
     /// A row is not valid for its table.
     #[error("{0}")]
     Row(String),

@@ -11,6 +11,7 @@
 //! - [`token`]: the type that replaces card numbers. [`redact`] removes them from untyped text.
 
 pub mod catalog;
+pub mod cell;
 pub mod codec;
 pub mod ddl;
 pub mod decision_tables;

@@ -4,7 +4,7 @@
 //! The ring has 16,384 evenly spaced tokens. A key maps to the greatest token that is less than or equal to
 //! its hash.
 
-use crate::value::Value;
+use crate::{cell::CellMap, value::Value};
 
 const TOKENS: usize = 16_384;
 const RUN: usize = 128;
@@ -21,6 +21,7 @@ pub struct Ring {
     /// For each run of `RUN` tokens, the partition that owns all of them, if there is one. Unlike `slots`,
     /// this table is small enough to stay in the CPU cache.
     runs: [Option<u8>; TOKENS / RUN],
+    cell: Option<CellMap>,
 }
 
 /// The type of key that [`Ring::keys`] generates.
@@ -69,7 +70,18 @@ impl Ring {
             let has_one_owner = run.iter().all(|partition| *partition == run[0]);
             if has_one_owner { u8::try_from(run[0]).ok() } else { None }
         });
-        Ring { partitions, slots, runs }
+        Ring { partitions, slots, runs, cell: None }
+    }
+
+    /// Restricts the ring to the keys of one cell. Transactions cannot write the rows of other cells.
+    pub fn in_cell(self, cell: Option<CellMap>) -> Ring {
+        Ring { cell, ..self }
+    }
+
+    /// Returns the map of the cells, or `None` if this cluster holds all keys.
+    #[inline]
+    pub fn cell(&self) -> Option<&CellMap> {
+        self.cell.as_ref()
     }
 
     pub fn partitions(&self) -> u16 {

@@ -12,7 +12,7 @@ use tollgate_node::{
     security::{ChangeError, LoginError, PermissionDenied, accounts::AccountsError},
 };
 use tollgate_procedures::parameter::ParameterError;
-use tollgate_protocol::http::{ErrorDetails, ErrorResponse};
+use tollgate_protocol::http::{CellAddress, ErrorDetails, ErrorResponse};
 use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
 use tollgate_rules::PackError;
 use tollgate_schema::{
@@ -39,6 +39,8 @@ pub struct ApiError {
     pub position: Option<Position>,
     /// The SQLSTATE of an error in a PL/pgSQL procedure or a schema change.
     pub sqlstate: Option<Box<str>>,
+    /// The cell that owns the key of a misdirected request.
+    pub cell: Option<Box<CellAddress>>,
     /// The `Retry-After` value in seconds, if the error is transient.
     pub retry_after_s: Option<u64>,
 }
@@ -56,6 +58,7 @@ impl ApiError {
             is_message_path: false,
             position: None,
             sqlstate: None,
+            cell: None,
             retry_after_s: None,
         }
     }
@@ -99,6 +102,7 @@ impl ApiError {
             line,
             column,
             sqlstate: self.sqlstate.map(String::from),
+            cell: self.cell.map(|cell| *cell),
         }
     }
 
@@ -114,13 +118,15 @@ impl ApiError {
 
 impl From<Failure> for ApiError {
     fn from(failure: Failure) -> ApiError {
-        let Failure { kind, parameter, text, exception } = failure;
+        let Failure { kind, parameter, text, exception, wrong_cell } = failure;
+        let cell = wrong_cell.map(|error| Box::new(CellAddress::from(&error.owner)));
         let sqlstate = exception.map(|exception| exception.error.sqlstate.into());
         let parameter = parameter.map(|parameter| parameter.name);
         let (status, code) = match kind {
             FailureKind::Aborted => (StatusCode::CONFLICT, "aborted"),
             FailureKind::Parameter => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter"),
             FailureKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
+            FailureKind::WrongCell => (StatusCode::MISDIRECTED_REQUEST, "wrong_cell"),
             FailureKind::Statement | FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
             FailureKind::OutcomeUnknown => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             FailureKind::Internal => return ApiError::internal(text),
@@ -132,7 +138,7 @@ impl From<Failure> for ApiError {
             }
         };
 
-        ApiError { parameter, sqlstate, ..ApiError::new(status, code, text) }
+        ApiError { parameter, sqlstate, cell, ..ApiError::new(status, code, text) }
     }
 }
 

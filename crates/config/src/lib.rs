@@ -5,6 +5,7 @@
 //! Code that runs for every request does not belong here.
 
 mod backup;
+mod cell;
 mod cluster;
 mod environment;
 pub mod export;
@@ -22,6 +23,7 @@ pub mod units;
 mod validation;
 
 pub use backup::{BackupConfig, BucketLocation, LocationError, S3Config, StorageLocation, StorageProvider};
+pub use cell::CellConfig;
 pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use environment::{Override, VARIABLE_PREFIX};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
@@ -121,6 +123,7 @@ pub struct Config {
     pub tls: TlsConfig,
     pub security: SecurityConfig,
     pub cluster: ClusterConfig,
+    pub cell: CellConfig,
     pub http: HttpConfig,
     pub limits: Limits,
     pub sessions: SessionConfig,
@@ -305,6 +308,7 @@ impl Default for Config {
             tls: TlsConfig::default(),
             security: SecurityConfig::default(),
             cluster: ClusterConfig::default(),
+            cell: CellConfig::default(),
             http: HttpConfig::default(),
             limits: Limits::default(),
             sessions: SessionConfig::default(),
@@ -454,6 +458,7 @@ impl Config {
         self.schema_registry.check()?;
         self.backup.check()?;
         self.traces.check()?;
+        self.cell.check()?;
         import::check(&self.import)?;
         export_config::check(&self.export)
     }

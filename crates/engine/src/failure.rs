@@ -6,7 +6,7 @@ use tollgate_procedures::{
     parameter::ParameterError,
     plpgsql::{Cause, Exception},
 };
-use tollgate_schema::{catalog::Catalog, redact};
+use tollgate_schema::{catalog::Catalog, cell::WrongCell, redact};
 use tollgate_storage::WriteError;
 
 /// The category of a failure.
@@ -18,6 +18,8 @@ pub enum FailureKind {
     Parameter,
     /// A write violated a table constraint.
     Constraint,
+    /// The key belongs to another cell.
+    WrongCell,
     /// A SQL statement failed, for example with a division by zero.
     Statement,
     /// The call was canceled because it ran too long.
@@ -51,6 +53,8 @@ pub struct Failure {
     pub text: String,
     /// The error of a PL/pgSQL procedure or a schema change, which `text` summarizes.
     pub exception: Option<Box<Exception>>,
+    /// The owner of the key, if the kind is [`FailureKind::WrongCell`].
+    pub wrong_cell: Option<Box<WrongCell>>,
 }
 
 /// The handle and failure of a call.
@@ -58,7 +62,7 @@ pub type FailedCall = (i64, Failure);
 
 impl Failure {
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Failure {
-        Failure { kind, parameter: None, text: text.into(), exception: None }
+        Failure { kind, parameter: None, text: text.into(), exception: None, wrong_cell: None }
     }
 
     /// Creates the failure of a write that is rejected because of `shortage`.
@@ -88,14 +92,16 @@ impl Failure {
             Abort::User(text) => Failure::new(FailureKind::Aborted, text),
             Abort::Coded { message, .. } => Failure::new(FailureKind::Aborted, message),
             Abort::Parameter(ParameterError::Value { name, position, reason }) => Failure {
-                kind: FailureKind::Parameter,
                 parameter: Some(InvalidParameter { name, position }),
-                text: reason,
-                exception: None,
+                ..Failure::new(FailureKind::Parameter, reason)
             },
             Abort::Parameter(error) => Failure::new(FailureKind::Parameter, error.to_string()),
             Abort::Write(WriteError::NoSpace) => Failure::new(FailureKind::NoSpace, abort.to_string()),
             Abort::Write(error) => Failure::new(FailureKind::Constraint, error.message(catalog)),
+            Abort::WrongCell(error) => {
+                let failure = Failure::new(FailureKind::WrongCell, error.to_string());
+                Failure { wrong_cell: Some(error), ..failure }
+            }
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
             Abort::SchemaChange(error) => {
                 let failure = Failure::new(FailureKind::Constraint, &error.message);
@@ -109,12 +115,8 @@ impl Failure {
                     Cause::Statement | Cause::Fatal => FailureKind::Statement,
                 };
 
-                Failure {
-                    kind,
-                    parameter: None,
-                    text: exception.error.to_string(),
-                    exception: Some(exception),
-                }
+                let failure = Failure::new(kind, exception.error.to_string());
+                Failure { exception: Some(exception), ..failure }
             }
             Abort::Interrupted(text) => Failure::new(FailureKind::Interrupted, text),
             Abort::Unavailable(text) => {
@@ -135,6 +137,7 @@ impl Failure {
             FailureKind::Interrupted => "TRANSACTION INTERRUPTED",
             FailureKind::Internal => "UNEXPECTED FAILURE",
             FailureKind::KeyReused
+            | FailureKind::WrongCell
             | FailureKind::NoSpace
             | FailureKind::Unavailable
             | FailureKind::OutcomeUnknown => {

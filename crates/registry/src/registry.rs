@@ -25,7 +25,7 @@ use tollgate_procedures::{
     builtin,
     callee::CalledPolicy,
     defaults, loaders,
-    parameter::ParameterError,
+    parameter::{ParameterError, value_of},
     procedure::Procedure,
     sql::SqlError,
     system_call::SystemCall,
@@ -47,12 +47,15 @@ use tollgate_rules::{
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
+    cell,
+    codec::ParamReader,
     ddl::{self, DdlError},
     decision_tables,
     expression::{RowCostError, check_row_cost},
     mask::PersonalReads,
     suggest::did_you_mean,
     token::{self, Tokenizer},
+    value::Value,
 };
 use tollgate_storage::Store;
 
@@ -195,6 +198,35 @@ impl RegisteredProcedure {
 
         let (table, _) = self.procedure.name.rsplit_once('.')?;
         catalog.find(table)
+    }
+
+    /// Returns the position of the routed parameter that assigns a call to a cell. It is named like the cell
+    /// key `key`, or is the partitioning parameter for that column.
+    pub fn cell_parameter(&self, key: &str, catalog: &Catalog) -> Option<usize> {
+        let procedure = &self.procedure;
+        let is_reference_data = |table| cell::key_column(catalog.table(table), key).is_none();
+        if procedure.internal
+            || procedure.name.starts_with('@')
+            || self.default_procedure_table(catalog).is_some_and(is_reference_data)
+        {
+            return None;
+        }
+
+        // The default procedure for updates takes the key of the existing row last.
+        let parameters = procedure.routed_parameters();
+        parameters.iter().rposition(|parameter| parameter.name.eq_ignore_ascii_case(key)).or_else(|| {
+            let declared = catalog.procedures.iter().find(|declared| declared.name == procedure.name)?;
+            let clause = declared.partition.as_ref()?;
+            let is_key = catalog.table(clause.table).column(key) == Some(clause.column);
+            (is_key && clause.parameter < parameters.len()).then_some(clause.parameter)
+        })
+    }
+
+    /// Returns the argument for [`RegisteredProcedure::cell_parameter`], unless it is missing or invalid.
+    pub fn cell_key(&self, key: &str, catalog: &Catalog, parameters: &[u8]) -> Option<Value> {
+        let position = self.cell_parameter(key, catalog)?;
+        let raw = ParamReader::new(parameters).ok()?.nth(position)?.ok()?;
+        value_of(&raw, self.procedure.routed_parameters()[position].column_type).ok()
     }
 
     /// Returns the procedure's rule names. Rule `n` corresponds to bit `n` of a decision's hit mask.

@@ -73,7 +73,7 @@ impl Core {
         snapshots: SnapshotTrigger,
         clock: Arc<ClockMonitor>,
     ) -> Result<Core> {
-        let ring = Arc::new(Ring::new(config.partitions));
+        let ring = Arc::new(Ring::new(config.partitions).in_cell(config.cell.to_map()));
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
         let router = Arc::new(CallRouter::new(registry, ring, executors.clone()));

@@ -74,8 +74,9 @@ use tollgate_node::{
     security::token_key::WrappingKey,
     settings,
 };
+use tollgate_procedures::builtin::cell;
 use tollgate_registry::{Registry, SharedRegistry};
-use tollgate_rules::tiering;
+use tollgate_rules::{CompiledCatalog, deploy::cells, tiering};
 use tollgate_services::{
     schema_registry::Schemas,
     status::{
@@ -481,6 +482,7 @@ impl Threads {
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
         core.token_key = token_key;
         token_key::check(&core, partitions[0].store())?;
+        check_cell(&core, registry, &partitions)?;
 
         let config = core.config.clone();
         let board = core.board.clone();
@@ -546,6 +548,19 @@ impl Threads {
 
         Ok((Arc::new(core), Arc::new(services), threads))
     }
+}
+
+/// Checks that the recovered data and the configured packs match `[cell]`, so that errors surface before a
+/// failover.
+fn check_cell(core: &Core, registry: &Registry, partitions: &[Partition]) -> Result<()> {
+    let ownership = core.router.ring().cell().map(|cell| &cell.ownership);
+    cell::check(&Vec::from_iter(partitions.iter().map(Partition::store)), ownership)?;
+
+    if let Some(ownership) = ownership {
+        let declared = CompiledCatalog::from(registry.declared().clone());
+        cells::check(&declared, &declared.policies(), &ownership.key)?;
+    }
+    Ok(())
 }
 
 fn snapshot_source(core: &Core, writer: &LogWriter, space: Arc<DiskSpace>) -> SnapshotSource {

@@ -2,6 +2,7 @@
 //!
 //! - A row's partition key must belong to the current partition. Calls are routed by key, so a misplaced row
 //!   would never be found.
+//! - In a [cell](tollgate_schema::cell), its cell key must belong to that cell.
 //! - Only multi-partition procedures may write replicated tables, and only in the partition that stores them.
 //!
 //! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
@@ -9,7 +10,7 @@
 
 use crate::{Store, WriteError, meter, shape::Partitioning};
 use std::sync::Arc;
-use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef};
+use tollgate_schema::{catalog::TableId, cell, ring::Ring, row::RowRef};
 
 /// The partitions in which the guarded procedure runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +127,13 @@ impl Store {
         }
 
         let Some(scope) = self.guard.scope else { return Ok(()) };
+        if let Some(cell) = self.placement().and_then(|(ring, _)| ring.cell())
+            && let Some(partition) = cell.partition_of_row(self.catalog().table(table), row)
+            && !cell.owns(partition)
+        {
+            return self.reject(WriteError::OtherCell { table, partition });
+        }
+
         let Some(local) = &mut self.guard.local else { return Ok(()) };
         let error = match &self.shapes[usize::from(table)].partitioning {
             Partitioning::Integer { offset, width } if !local.owns_integer(row.integer(*offset, *width)) => {
@@ -142,6 +150,15 @@ impl Store {
         };
 
         self.reject(error)
+    }
+
+    /// Returns whether an update that keeps the partition key of a row can change its cell key.
+    #[inline]
+    pub(crate) fn has_separate_cell_key(&self, table: TableId) -> bool {
+        self.placement().and_then(|(ring, _)| ring.cell()).is_some_and(|map| {
+            let table = self.catalog().table(table);
+            cell::key_column(table, &map.ownership.key).is_some_and(|key| table.partition_column != Some(key))
+        })
     }
 
     /// Checks a write that does not change the partition key of an existing row.

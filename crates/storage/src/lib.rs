@@ -146,6 +146,9 @@ pub enum WriteError {
     /// A procedure wrote a row to a partition that does not own its key.
     #[error("cannot write to table {table}: the row belongs to another partition")]
     OtherPartition { table: TableId },
+    /// A procedure wrote a row whose cell key is in a topic partition of another cell.
+    #[error("cannot write to table {table}: the row belongs to another cell")]
+    OtherCell { table: TableId, partition: u16 },
     /// A transaction wrote to a replicated table without [reclaiming](replicated::reclaim) it.
     #[error("table {table} is replicated: only multi-partition procedures can write to it")]
     Replicated { table: TableId },
@@ -225,6 +228,9 @@ impl WriteError {
                      {column})",
                     table.name
                 )
+            }
+            WriteError::OtherCell { table, .. } => {
+                format!("cannot write to {}: the row belongs to another cell", catalog.table(table).name)
             }
             WriteError::Replicated { table } => {
                 let name = &catalog.table(table).name;

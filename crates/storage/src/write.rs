@@ -104,6 +104,7 @@ impl Store {
         self.guard_space()?;
         self.guard_table(table)?;
 
+        let has_separate_cell_key = self.has_separate_cell_key(table);
         let target = &mut self.tables[usize::from(table)];
         if target.is_pinned(id) {
             // A disk row cannot be overwritten. The full update first moves it to memory.
@@ -136,6 +137,7 @@ impl Store {
             || self.shapes[usize::from(table)].has_decisions
             || !rows.same_key(old, new)
             || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))
+            || has_separate_cell_key
             || !key_is_fixed;
         if needs_full_update {
             let tail = rows.rows.pages.row(id.0).tail.to_vec();

@@ -8,6 +8,7 @@
 //! - [`registry`]: the schema registry's change log.
 //! - [`task_times`]: the schedule state of tasks.
 //! - [`accounts`] and [`audit`]: users, roles and the audit log.
+//! - [`cell`]: the keys that the database holds.
 //! - [`data_key`]: the encrypted key from which tokens are derived.
 //!
 //! System procedures run like any other procedure, so they respond only after the data that they read or
@@ -15,6 +16,7 @@
 
 pub mod accounts;
 pub mod audit;
+pub mod cell;
 pub mod data_key;
 pub mod exports;
 pub mod groups;

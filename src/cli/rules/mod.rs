@@ -29,7 +29,7 @@ use std::{
 };
 use tollgate_node::settings::packs;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
-use tollgate_rules::{Diagnostic, compile::costs};
+use tollgate_rules::{Diagnostic, compile::costs, deploy::cells};
 use tollgate_schema::catalog::PackDef;
 
 /// Check, test, deploy and operate rule packs
@@ -47,7 +47,13 @@ enum Command {
     /// printed.
     New(scaffold::Scaffold),
     /// Validate packs and estimate the cost of each rule, without a server
-    Check(LocalPacks),
+    Check {
+        #[command(flatten)]
+        packs: LocalPacks,
+        /// Also check that the packs can run in cells that are divided by this column
+        #[arg(long, value_name = "COLUMN")]
+        cell_key: Option<String>,
+    },
     /// Run the test cases in the packs' `*.test.toml` files, without a server
     Test(LocalPacks),
     #[command(flatten)]
@@ -84,7 +90,9 @@ impl Rules {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         match self.command {
             Command::New(scaffold) => scaffold.run(),
-            Command::Check(packs) => check_together(&packs.registry(program)?, &packs.directories),
+            Command::Check { packs, cell_key } => {
+                check_together(&packs.registry(program)?, &packs.directories, cell_key.as_deref())
+            }
             Command::Test(packs) => test(&packs.registry(program)?, &packs.directories),
             Command::Change(change) => change.run(),
             Command::Models(models) => models.run(),
@@ -100,7 +108,7 @@ fn exit_code(succeeded: bool) -> ExitCode {
 }
 
 /// Checks each pack in a registry that contains the preceding packs.
-fn check_together(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
+fn check_together(registry: &Registry, directories: &[PathBuf], cell_key: Option<&str>) -> Result<ExitCode> {
     let mut with_packs = None;
     let mut succeeded = true;
     for directory in directories {
@@ -112,6 +120,11 @@ fn check_together(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCo
             }
             None => succeeded = false,
         }
+    }
+
+    if let Some((key, checked)) = cell_key.zip(with_packs).filter(|_| succeeded) {
+        cells::check(checked.catalog(), checked.policies(), key)?;
+        print_line(&format!("can run in cells with the key {key}"))?;
     }
 
     Ok(exit_code(succeeded))

@@ -252,7 +252,7 @@ fn sqlstate(reason: &Reason) -> &str {
         Reason::Statement(error) | Reason::Schema(error) => error.sqlstate(),
         Reason::Denial(_) => code::INSUFFICIENT_PRIVILEGE,
         Reason::Call(CallError::Failed(failure)) => match failure.kind {
-            FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
+            FailureKind::Constraint | FailureKind::WrongCell => code::CONSTRAINT_VIOLATION,
             FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,
             FailureKind::Interrupted => code::QUERY_CANCELED,
             FailureKind::Unavailable | FailureKind::NoSpace => code::INSUFFICIENT_RESOURCES,

@@ -290,6 +290,14 @@ impl Job {
         }
         registered.procedure.check_tokens(parameters).map_err(Abort::from)?;
 
+        // The write guard would not notice a call that only reads, or that fails for lack of its rows.
+        if let Some(cell) = self.ring.cell() {
+            let home = self.partitions[usize::from(request.home())].as_ref().expect("it is in scope");
+            if let Some(key) = registered.cell_key(&cell.ownership.key, home.store().catalog(), parameters) {
+                cell.check(&key).map_err(Abort::from)?;
+            }
+        }
+
         let time_us = self.next_timestamp_us(scope, request.now_us);
         let is_all = self.is_all(scope);
         let guard = |store: &mut Store, scope| {
@@ -376,6 +384,10 @@ impl Job {
             // Report `NoSpace` even if the procedure returned a different error, so that the client knows
             // that a retry can succeed.
             Some(WriteError::NoSpace) => {}
+            Some(WriteError::OtherCell { partition, .. }) => {
+                let cell = self.ring.cell().expect("only a cell rejects the rows of other cells");
+                return Err(Abort::WrongCell(cell.wrong_cell(partition)).into());
+            }
             // The write is legal, but needs more locks than the footprint predicted.
             Some(WriteError::Replicated { .. }) if request.call.target == Target::All && !is_all => {
                 return Err(self.restart_with(scope, PartitionSet::all(self.ring.partitions())));

@@ -34,6 +34,7 @@ use tollgate_engine::{
 use tollgate_formats::topic_identity::{dead_letters_of, declared_id, number_of};
 use tollgate_procedures::{
     Abort,
+    builtin::cell,
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
 use tollgate_registry::{
@@ -46,7 +47,7 @@ use tollgate_registry::{
 };
 use tollgate_rules::{
     CompiledCatalog, Policies,
-    deploy::{change_warnings, deployments::DeploymentProgress},
+    deploy::{cells, change_warnings, deployments::DeploymentProgress},
     model::Ruleset,
     model_store::ModelSet,
     runtime::suppression,
@@ -77,9 +78,15 @@ pub trait SchemaDependent: Send + Sync {
 }
 
 /// Rejects token columns and parameters unless the router has a token key, and new definitions that
-/// contain the tokens of another database.
+/// contain the tokens of another database. In a cell, also rejects policies that need the data of other
+/// cells.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> anyhow::Result<()> {
+        if let Some(cell) = self.ring().cell() {
+            cells::check(registry.catalog(), registry.policies(), &cell.ownership.key)?;
+            cells::check_change(self.registry().catalog(), registry.catalog(), &cell.ownership.key)?;
+        }
+
         let Some(key) = self.token_key() else { return Ok(registry.check_token_key(false)?) };
         let before = ddl::render(self.registry().catalog());
         let known = std::collections::BTreeSet::from_iter(token::find_all(&before));
@@ -931,8 +938,29 @@ impl Task for StartupTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         *self.before.lock() = stores[0].catalog().clone();
         self.models = stored_models::load(stores[0]);
+
+        // A node that joined with an empty directory had nothing to compare its configuration with at
+        // startup.
+        let ownership = self.ring.cell().map(|cell| &cell.ownership);
+        cell::check(&Vec::from_iter(stores.iter().map(|store| &**store)), ownership)?;
+        self.apply_schemas(stores)?;
+
+        if let Some(ownership) = ownership {
+            let catalog = CompiledCatalog::from(stores[0].catalog().clone());
+            cells::check(&catalog, &catalog.policies(), &ownership.key)
+                .and_then(|()| cells::check_change(&self.before.lock(), &catalog, &ownership.key))
+                .map_err(|error| Abort::Row(error.to_string()))?;
+            cell::record(stores[0], ownership)?;
+        }
+
+        Ok(vec![0])
+    }
+}
+
+impl StartupTask {
+    fn apply_schemas(&self, stores: &mut [&mut Store]) -> Result<(), Abort> {
         if self.given_us.is_none() && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
-            return Ok(vec![0]);
+            return Ok(());
         }
 
         let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
@@ -975,7 +1003,7 @@ impl Task for StartupTask {
             }
         }
 
-        Ok(vec![0])
+        Ok(())
     }
 }
 

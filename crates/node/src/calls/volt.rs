@@ -69,6 +69,7 @@ impl From<Failure> for SystemError {
             FailureKind::Aborted => Status::UserAbort,
             FailureKind::Parameter
             | FailureKind::Constraint
+            | FailureKind::WrongCell
             | FailureKind::Statement
             | FailureKind::Interrupted
             | FailureKind::KeyReused => Status::GracefulFailure,

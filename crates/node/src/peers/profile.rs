@@ -134,6 +134,7 @@ impl DataSettings {
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("limits.webhook_backlog_rows", config.limits.webhook_backlog_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
+            ("[cell]", format!("{:?}", config.cell)),
             ("[[import]]", format!("{:?}", imports.collect::<Vec<_>>())),
             ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),

@@ -289,6 +289,13 @@ impl<'a> PolicyCompiler<'a> {
                 self.diagnostics.error(offset, message);
             }
 
+            let within = self.definition.entities.0[position].1.get_ref().0.within.clone();
+            if let Some(within) = within.as_ref().filter(|within| events.column(within).is_none()) {
+                let hint = did_you_mean(within, events.columns.iter().map(|column| column.name.as_str()));
+                self.diagnostics
+                    .error(offset, format!("within: {} has no column {within}{hint}", events.name));
+            }
+
             let row_columns = entity.row.map_or_else(Vec::new, |row| {
                 let table = catalog.table(row);
                 let with_hash =
@@ -305,7 +312,9 @@ impl<'a> PolicyCompiler<'a> {
                 value,
                 key_type,
                 normalizer: event.table.normalizer(&column),
+                column,
                 is_home,
+                within,
                 row: entity.row,
                 histories,
                 history_names: entity.histories.into_iter().map(|history| history.name).collect(),

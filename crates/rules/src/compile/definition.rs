@@ -158,6 +158,8 @@ pub(crate) struct EntityDefinition {
     pub(crate) row: Option<String>,
     /// `strict`, or the maximum staleness as a duration.
     pub(crate) read: Option<String>,
+    /// A column that has the same value in all events of one entity, such as its tenant.
+    pub(crate) within: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,5 +1,6 @@
 //! Checks a pack before deployment, compares versions, and records proposals and deployments.
 
+pub mod cells;
 pub mod change_warnings;
 pub mod conflicts;
 pub mod deployments;

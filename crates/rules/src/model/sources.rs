@@ -8,6 +8,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
     derived::Wanted,
+    ring::Ring,
     row::Slot,
     token::KeyId,
     types::Type,
@@ -41,11 +42,15 @@ pub struct EntityPath {
     pub name: String,
     /// The index of its key among the event's values.
     pub value: usize,
+    /// The name of the key column.
+    pub column: String,
     /// The type of the key column.
     pub key_type: Type,
     pub normalizer: Normalizer,
     /// Whether the entity's rows are in the event's partition (the home partition).
     pub is_home: bool,
+    /// The column that is declared to have the same value in all events of one entity.
+    pub within: Option<String>,
     /// The table with one row per entity, if any.
     pub row: Option<TableId>,
     pub histories: Vec<HistoryPath>,
@@ -85,6 +90,15 @@ impl EntityPath {
     /// Parses and normalizes a key entered by a user.
     pub fn key(&self, text: &str) -> Result<Value, Abort> {
         self.literal_key(&self.normalizer.apply(text))
+    }
+
+    /// Like [`EntityPath::key`], but also rejects a key that belongs to another cell.
+    pub(crate) fn owned_key(&self, ring: &Ring, text: &str) -> Result<Value, Abort> {
+        let key = self.key(text)?;
+        if let Some(cell) = ring.cell().filter(|cell| cell.ownership.key.eq_ignore_ascii_case(&self.column)) {
+            cell.check(&key)?;
+        }
+        Ok(key)
     }
 
     /// Parses a key without normalizing it.

@@ -501,7 +501,7 @@ impl Holding {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
 
         // Parsing the key gives it the spelling under which rules store entries.
-        let key = entity.key(&self.holder)?;
+        let key = entity.owned_key(tx.ring(), &self.holder)?;
         let holder = key.to_string();
 
         let mut tx = tx.partition_of(key);

@@ -173,7 +173,7 @@ pub(crate) fn suppress(
         }
     }
 
-    let key = entity.key(&call.holder)?;
+    let key = entity.owned_key(tx.ring(), &call.holder)?;
     let holder = &key.to_string();
     let mut tx = tx.partition_of(key);
     let ledger = &policy.sources.suppressions;
