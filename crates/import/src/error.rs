@@ -28,6 +28,16 @@ pub enum ImportError {
     NoTopic(String),
     #[error("{0}; deploy it, or correct the [[import]] section")]
     NoTarget(String),
+    #[error(
+        "procedure {procedure} has no parameter {key}, so its records cannot be divided among the cells; add \
+         one, or import reference data with `table`"
+    )]
+    NoCellKey { procedure: String, key: String },
+    #[error(
+        "topic {topic} has {count} partitions instead of the {expected} in [cell], which sends keys to cells \
+         that lack their history; raise the count to a multiple of {expected}, or use another topic"
+    )]
+    PartitionCount { topic: String, count: i32, expected: u16 },
     #[error(transparent)]
     Decoder(#[from] DecoderError),
     #[error(transparent)]

@@ -8,8 +8,10 @@
 //! - `reader` runs while nothing prevents it, on a second thread. It consumes and applies batches of records.
 //! - `merge` orders the records of all partitions by time. It performs no I/O.
 //! - `target` converts records to calls.
+//! - `cell` restricts an import to the keys of a cell.
 //! - `source` and `native` access the external cluster.
 
+mod cell;
 mod error;
 mod merge;
 mod native;
@@ -98,6 +100,8 @@ struct Import {
     status: Mutex<ImportStatus>,
     records: AtomicU64,
     dead_letters: AtomicU64,
+    /// The problem of the last record in the wrong partition, until an operator resumes the import.
+    misplacement: Mutex<Option<String>>,
     /// The time before which all records have been applied, or [`UNKNOWN_US`].
     clock_us: Arc<AtomicI64>,
     /// The clocks of the imports that this one must not overtake.
@@ -161,12 +165,13 @@ impl Imports {
             };
 
             Arc::new(Import {
-                config: ImportConfig::clone(config),
+                config: cell::configure(config, router.ring().cell()),
                 router: router.clone(),
                 schemas: schemas.clone(),
                 status: Mutex::new(status),
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),
+                misplacement: Mutex::default(),
                 clock_us: clock_us.clone(),
                 predecessors: predecessors.map(|(_, clock_us)| clock_us.clone()).collect(),
             })
@@ -218,6 +223,7 @@ impl Imports {
         let import = self.find(name)?;
         import.call(ImportUpdate { is_paused: Some(is_paused), ..import.update() }).await?;
 
+        import.misplacement.lock().take();
         import.status.lock().state = if is_paused { ImportState::Paused } else { ImportState::Starting };
         Ok(())
     }
@@ -234,7 +240,7 @@ impl Imports {
         let blocking = import.clone();
         let resolve = move || {
             let source = Source::connect(&blocking.config)?;
-            let topic = source.describe()?;
+            let topic = source.describe(blocking.share()?)?;
             if !matches!(seek, Seek::All(_)) {
                 topic.check_identity(stored.topic.as_ref().ok_or(ImportError::NotStarted)?)?;
             }

@@ -220,6 +220,10 @@ impl Reader {
             import.dead_letters.fetch_add(applied.failed_records.into(), Relaxed);
         }
 
+        if let Some(reason) = self.target.misplacement.take() {
+            *import.misplacement.lock() = Some(format!("a record became a dead letter: {reason}"));
+        }
+
         // The size was reduced only to get past a batch that failed as a whole.
         self.batch_records_max = BATCH_RECORDS_MAX.min(2 * self.batch_records_max);
         Ok(())

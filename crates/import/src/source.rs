@@ -1,6 +1,6 @@
 //! Access to the external cluster, other than fetching records: metadata, offsets and the consumer group.
 
-use crate::{ImportError, Seek, native::describe};
+use crate::{ImportError, Seek, cell::Share, native::describe};
 use parking_lot::Mutex;
 use rdkafka::{
     ClientConfig, ClientContext, Offset, TopicPartitionList,
@@ -107,7 +107,7 @@ impl Source {
         Ok(Source { client: consumer(import)?, topic: import.topic.clone() })
     }
 
-    pub(crate) fn describe(&self) -> Result<Topic, ImportError> {
+    pub(crate) fn describe(&self, share: Share<'_>) -> Result<Topic, ImportError> {
         let described = describe(self.client.client(), &self.topic, REQUEST_TIMEOUT);
         self.handle_events();
 
@@ -122,7 +122,8 @@ impl Source {
         })?;
 
         cause.lock().take();
-        Ok(Topic { identity: SourceTopic { name: self.topic.clone(), id }, partitions: (0..count).collect() })
+        let partitions = share.partitions(&self.topic, count)?;
+        Ok(Topic { identity: SourceTopic { name: self.topic.clone(), id }, partitions })
     }
 
     /// Runs the callbacks of [`Errors`].

@@ -87,7 +87,10 @@ impl Supervisor {
         while !self.stop.is_stopped() {
             let next = clock::now() + INTERVAL;
             let stored = runtime.block_on(self.import.call(self.import.read()));
-            match stored {
+            match stored
+                .map_err(ImportError::from)
+                .and_then(|stored| Ok(self.import.share()?.restrict(stored)))
+            {
                 Ok(stored) => self.tick(&runtime, &source, &stored),
                 Err(error) => self.set_state(ImportState::Waiting, Some(error.to_string())),
             }
@@ -120,7 +123,10 @@ impl Supervisor {
             (Some((_, error)), _) => (ImportState::Stopped, Some(error.clone())),
             (None, error) if stored.is_paused => (ImportState::Paused, error),
             (None, Some(error)) => (ImportState::Waiting, Some(error)),
-            (None, None) => (ImportState::Running, monitoring.err().map(|error| error.to_string())),
+            (None, None) => {
+                let misplacement = self.import.misplacement.lock().clone();
+                (ImportState::Running, misplacement.or(monitoring.err().map(|error| error.to_string())))
+            }
         };
         self.set_state(state, error);
     }
@@ -132,7 +138,7 @@ impl Supervisor {
         source: &Source,
         stored: &StoredImport,
     ) -> Result<(), ImportError> {
-        let topic = source.describe()?;
+        let topic = source.describe(self.import.share()?)?;
         if let Some(identity) = &stored.topic {
             topic.check_identity(identity)?;
         }
@@ -206,6 +212,7 @@ impl Supervisor {
         };
         let Some(begun) = runtime.block_on(self.import.call(update))? else { return Ok(()) };
 
+        let begun = self.import.share()?.restrict(begun);
         let epoch = begun.epoch;
         let batch_records_max = std::mem::replace(&mut self.batch_records_max, BATCH_RECORDS_MAX);
         let reader = Reader::new(self.import.clone(), begun, batch_records_max)?;

@@ -1,7 +1,7 @@
 //! Converts records to the calls that apply them to a policy, a procedure, a table, labels or a list.
 
-use crate::ImportError;
-use std::{collections::BTreeSet, sync::Arc};
+use crate::{ImportError, cell};
+use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 use tollgate_config::import::{ImportConfig, ImportFormat, ImportTarget};
 use tollgate_engine::{
     call::PartitionId,
@@ -44,6 +44,8 @@ pub(crate) struct Target {
     pub(crate) registry: Arc<Registry>,
     /// The procedure that records with a value call.
     pub(crate) procedure: ProcedureId,
+    /// The problem of the last record that was in the wrong partition for its cell key.
+    pub(crate) misplacement: Cell<Option<String>>,
     decoder: Decoder,
     kind: TargetKind,
 }
@@ -91,7 +93,7 @@ fn find_policy<'r>(registry: &'r Registry, name: &str) -> Result<&'r Arc<Policy>
     registry.policies().find(&name).map_err(|error| ImportError::NoTarget(error.to_string()))
 }
 
-fn find_procedure(registry: &Registry, name: &str) -> Result<ProcedureId, ImportError> {
+pub(crate) fn find_procedure(registry: &Registry, name: &str) -> Result<ProcedureId, ImportError> {
     registry.find(name).ok_or_else(|| {
         let unknown = || format!("unknown procedure {name}{}", registry.did_you_mean(name));
         ImportError::NoTarget(registry.unavailable_reason(name).unwrap_or_else(unknown))
@@ -147,7 +149,7 @@ impl Target {
                 Decoder::new(fields, &options)?
             }
         };
-        Ok(Target { registry, procedure, decoder, kind })
+        Ok(Target { registry, procedure, misplacement: Cell::default(), decoder, kind })
     }
 
     fn for_table(
@@ -256,13 +258,13 @@ impl Target {
         for record in records {
             let converted = match &self.kind {
                 TargetKind::Rows(deletes) if record.value.is_none() => {
-                    let (decoder, record) = deletes.prepare(record);
-                    reader(deletes.procedure, decoder)?.convert(&record, is_absent, |converted| {
-                        batch.push(&deletes.redirect(converted));
+                    let (decoder, prepared) = deletes.prepare(record);
+                    reader(deletes.procedure, decoder)?.convert(&prepared, is_absent, |converted| {
+                        self.push(router, record, &deletes.redirect(converted), batch);
                     })
                 }
                 TargetKind::Calls | TargetKind::Rows(_) => {
-                    values.convert(record, is_absent, |converted| batch.push(converted))
+                    values.convert(record, is_absent, |converted| self.push(router, record, converted, batch))
                 }
                 TargetKind::Labels { policy, fields } => {
                     let call = self.label(router, policy, fields, record);
@@ -280,6 +282,33 @@ impl Target {
         }
 
         Ok(Ok(()))
+    }
+
+    /// Appends a call of `record` to `batch`, or a dead letter if its cell key belongs in another partition.
+    fn push(
+        &self,
+        router: &CallRouter,
+        record: &SourceRecord<'_>,
+        converted: &IngestRecord<'_>,
+        batch: &mut IngestWriter,
+    ) {
+        let misplacement = router.ring().cell().and_then(|map| {
+            let (procedure, parameters) = match converted.call {
+                IngestCall::Parameters(parameters) => (self.procedure, parameters),
+                IngestCall::Other(procedure, parameters) => (procedure, parameters),
+                IngestCall::Unreadable(_) => return None,
+            };
+            let key = self.registry.get(procedure).cell_key(
+                &map.ownership.key,
+                self.registry.catalog(),
+                parameters,
+            )?;
+            cell::misplacement(map, record, &key)
+        });
+
+        let Some(reason) = misplacement else { return batch.push(converted) };
+        batch.push(&IngestRecord { call: IngestCall::Unreadable(&reason), ..*converted });
+        self.misplacement.set(Some(reason));
     }
 
     /// Returns the value of each field of a record, which is NULL if it is omitted.
