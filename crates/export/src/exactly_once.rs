@@ -59,7 +59,7 @@ impl ExactlyOnce {
         partition_export: PartitionExport,
     ) -> ExactlyOnce {
         let stats = &partition_export.stats;
-        let cluster = caller.node.cluster_start_ms;
+        let cluster = caller.node.cluster_id;
         let id = format!("tollgate-{cluster:016x}-{}-{}-{}", export.name, stats.stream_name, stats.partition);
 
         ExactlyOnce {
@@ -127,7 +127,8 @@ impl ExactlyOnce {
         let (first, end) = self.partition_export.bounds(&self.caller)?;
         let position = self.partition_export.position;
         let reset = self.export.reset;
-        let begin = retry::resume_offset(progress, position, (first, end), reset)?;
+        let inherited = position.filter(|_| self.partition_export.is_inherited);
+        let begin = retry::resume_offset(progress.or(inherited), position, (first, end), reset)?;
 
         self.partition_export.progress = super::progress::Progress::new(begin);
         self.partition_export.publish_position();

@@ -234,5 +234,5 @@ fn partition_export(
     stats: &Arc<PartitionExportStats>,
 ) -> Result<PartitionExport> {
     let encoder = encoder(export, node.router.registry().catalog().table(stats.stream))?;
-    Ok(PartitionExport::new(stats.clone(), encoder, node.cluster_start_ms))
+    Ok(PartitionExport::new(stats.clone(), encoder, node.cluster_id))
 }

@@ -37,6 +37,8 @@ pub(crate) struct PartitionExport {
     pub(crate) progress: Progress,
     /// The stored position as of the last load or synchronous save, or `None` if none was ever stored.
     pub(crate) position: Option<u64>,
+    /// Whether `position` comes from another database, whose checkpoints have another transactional ID.
+    pub(crate) is_inherited: bool,
     /// The partition of the target topic that receives the rows.
     pub(crate) target_partition: i32,
     encoder: Encoder,
@@ -76,10 +78,10 @@ impl PartitionExport {
     pub(crate) fn new(
         stats: Arc<PartitionExportStats>,
         encoder: Encoder,
-        cluster_start_ms: i64,
+        cluster_id: i64,
     ) -> PartitionExport {
         let headers = CommonHeaders {
-            cluster: format!("{cluster_start_ms:016x}"),
+            cluster: format!("{cluster_id:016x}"),
             stream: stats.stream_name.clone(),
             partition: stats.partition.to_string(),
         };
@@ -89,6 +91,7 @@ impl PartitionExport {
             stats,
             progress: Progress::new(0),
             position: None,
+            is_inherited: false,
             target_partition: 0,
             encoder,
             is_registered,
@@ -111,7 +114,9 @@ impl PartitionExport {
             saved.export == self.stats.export && saved.stream == self.stats.stream_name
         };
 
-        self.position = saved.iter().find(is_mine).map(|saved| saved.next_offset as u64);
+        let saved = saved.iter().find(is_mine);
+        self.position = saved.map(|saved| saved.next_offset as u64);
+        self.is_inherited = saved.is_some_and(|saved| saved.is_inherited);
         self.is_at_end = false;
         Ok(())
     }

@@ -9,8 +9,8 @@ use tollgate_services::schema_registry::Schemas;
 /// Handles to the node whose rows are exported.
 #[derive(Clone)]
 pub struct SourceNode {
-    /// Milliseconds since the Unix epoch. Distinguishes this cluster's rows from those of other clusters.
-    pub cluster_start_ms: i64,
+    /// Distinguishes this cluster's rows from those of other clusters.
+    pub cluster_id: i64,
     /// Whether another node may have been exporting until recently.
     pub is_in_cluster: bool,
     pub router: Arc<CallRouter>,

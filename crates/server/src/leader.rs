@@ -103,6 +103,15 @@ fn schemas_timestamp_us(core: &Core) -> Option<i64> {
     core.cluster.as_ref().map_or(Some(CONFIGURED_AT_START), |cluster| cluster.schemas_given_us())
 }
 
+/// Returns the creation time of the database in milliseconds. Cells export to the same topics and can be
+/// created in the same millisecond, so each also sets bits that no time uses.
+fn export_cluster_id(core: &Core) -> i64 {
+    const TIME_BITS: u32 = 44;
+
+    let cell = core.router.ring().cell().map_or(0, |cell| i64::from(cell.ownership.first_partition()) + 1);
+    cell << TIME_BITS | core.identity.cluster_start_ms
+}
+
 impl LeaderTasks {
     pub(super) fn new(core: Arc<Core>, services: &Services) -> Arc<LeaderTasks> {
         Arc::new(LeaderTasks {
@@ -110,7 +119,7 @@ impl LeaderTasks {
             security: services.security.clone(),
             schemas: services.schemas.clone(),
             export_source: SourceNode {
-                cluster_start_ms: core.identity.cluster_start_ms,
+                cluster_id: export_cluster_id(&core),
                 is_in_cluster: core.cluster.is_some(),
                 router: core.router.clone(),
                 executors: core.executors.clone(),

@@ -12,6 +12,9 @@ use crate::{
 };
 use tollgate_storage::Store;
 
+/// The time of a position that a restore has carried over from another database.
+pub const INHERITED_US: i64 = 0;
+
 system_call! {
     /// Records that all rows before `next_offset` have been delivered.
     ExportCommit("@ExportKeep") -> () {
@@ -32,6 +35,8 @@ message! {
         export: String,
         stream: String,
         next_offset: i64,
+        /// Whether a restore has carried the position over from another database.
+        is_inherited: bool,
     }
 }
 
@@ -136,6 +141,7 @@ fn list(tx: &mut Tx<'_>, _: ExportList) -> Result<Vec<ExportPosition>, Abort> {
         export: row.name().to_string(),
         stream: row.stream().to_string(),
         next_offset: row.next_offset(),
+        is_inherited: row.at() == INHERITED_US,
     });
     Ok(positions.collect())
 }

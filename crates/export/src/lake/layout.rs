@@ -38,11 +38,16 @@ fn directory(table: &str, time_us: i64) -> String {
     format!("{}/{DATE_KEY}={year:04}-{month:02}-{day:02}", table.to_lowercase())
 }
 
-/// Returns the path of the full table export for the period that starts at `period_start_us`.
-pub(super) fn table_file(table: &str, period_start_us: i64) -> FilePath {
+/// Returns the path of the full table export for the period that starts at `period_start_us`. Each cell
+/// has a file of its own.
+pub(super) fn table_file(table: &str, period_start_us: i64, cell: Option<&str>) -> FilePath {
     let time = timestamp::Display(period_start_us).to_string().replace(['-', ':'], "").replace(' ', "T");
     let to_milliseconds = &time[..time.len() - 3];
-    FilePath { directory: directory(table, period_start_us), name: format!("{to_milliseconds}Z.parquet") }
+    let cell = cell.map(|name| format!("-{name}")).unwrap_or_default();
+    FilePath {
+        directory: directory(table, period_start_us),
+        name: format!("{to_milliseconds}Z{cell}.parquet"),
+    }
 }
 
 /// The files of one partition of a stream.
@@ -54,11 +59,8 @@ pub(super) struct StreamFiles {
 }
 
 impl StreamFiles {
-    pub(super) fn new(stream: &str, cluster_start_ms: i64, partition: PartitionId) -> StreamFiles {
-        StreamFiles {
-            stream: stream.to_string(),
-            prefix: format!("{cluster_start_ms:016x}-p{partition:03}-"),
-        }
+    pub(super) fn new(stream: &str, cluster_id: i64, partition: PartitionId) -> StreamFiles {
+        StreamFiles { stream: stream.to_string(), prefix: format!("{cluster_id:016x}-p{partition:03}-") }
     }
 
     /// Returns the path for a claim. The name contains its first and last offset.

@@ -46,7 +46,7 @@ impl StreamExport {
     ) -> StreamExport {
         let partition = |stats: &Arc<PartitionExportStats>| PartitionFiles {
             stats: stats.clone(),
-            files: StreamFiles::new(&stats.stream_name, caller.node.cluster_start_ms, stats.partition),
+            files: StreamFiles::new(&stats.stream_name, caller.node.cluster_id, stats.partition),
             progress: Some(StreamProgress::new()),
         };
         StreamExport { partitions: stats.iter().map(partition).collect(), export, caller }

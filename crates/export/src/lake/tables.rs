@@ -109,7 +109,8 @@ impl TableExport {
                 self.caller.audit_read(table);
             }
 
-            let path = layout::table_file(&stats.stream_name, start_us);
+            let cell = self.caller.node.router.ring().cell().map(|cell| cell.name.as_str());
+            let path = layout::table_file(&stats.stream_name, start_us, cell);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
             let export = name.clone();
             let stream = stats.stream_name.clone();

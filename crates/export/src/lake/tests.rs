@@ -141,7 +141,7 @@ fn tables_are_exported_once_per_period() {
     assert_eq!(next_table_export(Some(200), 700, 100), Some(700));
     assert_eq!(next_table_export(Some(200), 150, 100), None, "the clock was set back");
 
-    let path = layout::table_file("CARDS", MICROS_PER_DAY + 3_600_250_000).to_string();
+    let path = layout::table_file("CARDS", MICROS_PER_DAY + 3_600_250_000, None).to_string();
     assert_eq!(path, "cards/tollgate_date=1970-01-02/19700102T010000.250Z.parquet");
 }
 
