@@ -17,6 +17,7 @@ use tollgate_backup::{
 };
 use tollgate_config::Config;
 use tollgate_node::security::token_key::WrappingKey;
+use tollgate_schema::cell::CellMap;
 use tollgate_sys::clock;
 
 /// Restore or verify a backup, optionally at a point in time
@@ -39,6 +40,11 @@ pub(super) struct Restore {
     /// If decisions with the same ID move to the same partition, keep one of them instead of failing
     #[arg(long, requires = "partitions")]
     drop_duplicate_ids: bool,
+    /// Keep only the keys of the cell that this configuration file describes, to split a cell or a whole
+    /// database
+    #[arg(long, value_name = "FILE", value_parser = options::path())]
+    #[arg(requires = "data_dir", conflicts_with = "new_key")]
+    cell: Option<PathBuf>,
     /// Rotate the token key to the one in this file
     #[arg(long, value_name = "FILE", value_parser = options::path())]
     #[arg(group = "new_key", requires = "data_dir", conflicts_with = "partitions")]
@@ -61,6 +67,7 @@ impl Restore {
         let until_us = self.until.as_deref().map(|text| time::parse(text, clock::wall_us())).transpose();
         let until_us = until_us.context("--until")?;
         let rotation = self.rotation()?;
+        let cell = self.cell.as_deref().map(read_cell).transpose()?;
         let target = target::open_for_read(self.source.location(), &self.source.s3())?;
         let archive = Archive::open(&*target)?;
 
@@ -72,11 +79,15 @@ impl Restore {
             (Some(data_dir), Some(rotation)) => {
                 (Some((data_dir, restorable.write_rotated(data_dir, rotation, &mut bar)?)), Vec::new())
             }
-            (Some(data_dir), None) if partitions == restorable.partitions() => {
+            (Some(data_dir), None) if partitions == restorable.partitions() && cell.is_none() => {
                 (Some((data_dir, restorable.write(data_dir, &mut bar)?)), Vec::new())
             }
             (Some(data_dir), None) => {
-                let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
+                let options = Repartition {
+                    partitions,
+                    drops_duplicate_ids: self.drop_duplicate_ids,
+                    cell: cell.as_ref(),
+                };
                 let (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
                 (Some((data_dir, contents)), warnings)
             }
@@ -110,6 +121,13 @@ impl Restore {
                         "changed the partition count from {} to {partitions}: stream rows have new offsets, \
                          and backups need a new location",
                         restorable.partitions()
+                    ))?;
+                }
+
+                if let Some(CellMap { name, ownership, .. }) = &cell {
+                    print_line(&format!(
+                        "cell {name} holds {ownership}: stream rows have new offsets, and backups need a new \
+                         location"
                     ))?;
                 }
 
@@ -148,6 +166,11 @@ impl Restore {
         let new = new.context("--new-token-key-command is empty; specify a command that prints the key")?;
         Ok(Some(Rotation { old, new, resets_tokens: self.reset_tokens }))
     }
+}
+
+fn read_cell(file: &Path) -> Result<CellMap> {
+    let cell = Config::load(Some(file))?.cell.to_map();
+    cell.with_context(|| format!("--cell: {} has no [cell] section", file.display()))
 }
 
 fn print_rotation(rotation: &Rotation) -> Result<()> {

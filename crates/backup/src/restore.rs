@@ -77,12 +77,12 @@ impl<'a> Restorable<'a> {
         Self::create_directory(data_dir, self.partitions(), || self.write_files(data_dir, progress))
     }
 
-    /// Like [`Restorable::write`], but changes the partition count. Also returns a warning for each kind of
-    /// data that could not be carried over exactly.
+    /// Like [`Restorable::write`], but changes the partition count or the cell. Also returns a warning for
+    /// each kind of data that could not be carried over exactly.
     pub fn write_repartitioned(
         &self,
         data_dir: &Path,
-        options: Repartition,
+        options: Repartition<'_>,
         progress: &mut dyn Progress,
     ) -> Result<(Contents, Vec<String>)> {
         let staging = data_dir.join(STAGING);

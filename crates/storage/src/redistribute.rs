@@ -33,7 +33,7 @@ impl Store {
         &self,
         view: TableId,
         targets: &mut [Store],
-        target_of: &dyn Fn(RowRef<'_>) -> usize,
+        target_of: &dyn Fn(RowRef<'_>) -> Option<usize>,
     ) -> Result<(), WriteError> {
         let source = self.view(view);
         let plan = &source.plan;
@@ -45,7 +45,8 @@ impl Store {
         }
 
         for (_, row) in source.rows.pages.iter() {
-            let target = &mut targets[target_of(visible(plan, row))].views[usize::from(view)];
+            let Some(target) = target_of(visible(plan, row)) else { continue };
+            let target = &mut targets[target].views[usize::from(view)];
             let target = target.as_mut().expect("the stores have the same catalog");
             let group = key::of_row(row, &plan.key);
             let mut merged = row.to_buf();
@@ -109,7 +110,7 @@ mod tests {
             }
 
             for view in [1, 2] {
-                part.copy_groups(view, &mut merged, &|_| 0).unwrap();
+                part.copy_groups(view, &mut merged, &|_| Some(0)).unwrap();
                 let rows = |store: &Store| {
                     BTreeSet::from_iter(
                         store.scan(view).map(|row| [row.row().fixed, row.row().tail].concat()),

@@ -50,6 +50,10 @@ impl Mover<'_> {
 
         for name in names(DecisionTable::Decisions) {
             self.each_row(name, |mover, table, source, row| {
+                if !mover.keeps_decision(&homes, source, row)? {
+                    return Ok(());
+                }
+
                 let home = mover.home_of_decision(&homes, source, row)?;
                 let unknown =
                     "decisions that retries and labels may not find, because their rules no longer compile";
@@ -89,6 +93,10 @@ impl Mover<'_> {
                     }
                 };
 
+                if !mover.keeps_decision(&homes, source, decision.row())? {
+                    return Ok(());
+                }
+
                 let home = mover.home_of_decision(&homes, source, decision.row())?;
                 mover.insert(home.unwrap_or(source % count), table, row)
             })?;
@@ -114,6 +122,10 @@ impl Mover<'_> {
             let Some(first) = case.members.first().and_then(|member| decision(member.id)) else {
                 return Ok(());
             };
+            if !mover.keeps_decision(homes, source, first.row())? {
+                return Ok(());
+            }
+
             let target =
                 mover.home_of_decision(homes, source, first.row())?.unwrap_or(source % mover.targets.len());
             case.save(&tables, &mut tables.tx(&mut mover.targets[target], clock::wall_us()))?;
@@ -161,6 +173,10 @@ impl Mover<'_> {
         let active = SystemTables::new(self.catalog).table_id(TollgateActiveLedgers::ID);
         self.each_row(LEDGERS, |mover, table, source, row| {
             let entry = TollgateLedgersRef::from(row);
+            if !mover.keeps_holder(homes, entry.ledger(), entry.holder()) {
+                return Ok(());
+            }
+
             let home = mover.home(source, homes.keys_of_holder(entry.ledger(), entry.holder()));
             let unknown =
                 "ledger entries that rules may not find, because the type of their holder is unknown";

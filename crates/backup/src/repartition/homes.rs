@@ -23,8 +23,8 @@ use tollgate_storage::Store;
 pub(super) struct Homes {
     /// The events, by pack and policy name.
     events: BTreeMap<String, BTreeMap<String, Vec<(Ruleset, EventTable)>>>,
-    /// The types of the holders, by ledger name.
-    holders: BTreeMap<String, Vec<Type>>,
+    /// The key columns of the holders and their types, by ledger name.
+    holders: BTreeMap<String, Vec<(String, Type)>>,
 }
 
 impl Homes {
@@ -54,7 +54,8 @@ impl Homes {
             for (number, entity) in policy.sources.entities.iter().enumerate() {
                 let ledgers = entity.ledgers.iter().map(|ledger| &ledger.full_name);
                 for name in ledgers.chain((number == 0).then_some(&policy.sources.suppressions)) {
-                    self.holders.entry(name.clone()).or_default().push(entity.key_type);
+                    let column = entity.column.clone();
+                    self.holders.entry(name.clone()).or_default().push((column, entity.key_type));
                 }
             }
 
@@ -65,16 +66,35 @@ impl Homes {
 
     /// Returns the candidates for a decision's key, starting with that of its own ruleset.
     pub(super) fn keys_of_decision(&self, header: &DecisionHeader<'_>) -> impl Iterator<Item = Value> {
+        self.events_of(header).filter_map(|event| header.value_at(event, event.home).ok())
+    }
+
+    /// Returns the value of the column `key` in a decision's event, if any version has that column.
+    pub(super) fn cell_key_of_decision(&self, header: &DecisionHeader<'_>, key: &str) -> Option<Value> {
+        self.events_of(header).find_map(|event| {
+            let position = event.names.iter().position(|name| name.eq_ignore_ascii_case(key))?;
+            header.value_at(event, position).ok()
+        })
+    }
+
+    fn events_of(&self, header: &DecisionHeader<'_>) -> impl Iterator<Item = &EventTable> {
         let versions = self.events.get(&*header.pack).and_then(|pack| pack.get(&*header.policy));
         let versions = versions.into_iter().flatten();
         let exact = versions.clone().filter(|(ruleset, _)| *ruleset == header.ruleset);
-        exact.chain(versions).filter_map(|(_, event)| header.value_at(event, event.home).ok())
+        exact.chain(versions).map(|(_, event)| event)
+    }
+
+    /// Returns whether the holders of a ledger are values of the column `key` in all versions.
+    pub(super) fn is_held_by(&self, ledger: &str, key: &str) -> bool {
+        self.holders
+            .get(ledger)
+            .is_some_and(|all| all.iter().all(|(column, _)| column.eq_ignore_ascii_case(key)))
     }
 
     /// Returns the candidates for the key of a ledger entry.
     pub(super) fn keys_of_holder(&self, ledger: &str, holder: &str) -> impl Iterator<Item = Value> {
         let types = self.holders.get(ledger).into_iter().flatten();
-        types.filter_map(move |key_type| match key_type {
+        types.filter_map(move |(_, key_type)| match key_type {
             // The column may have been shorter in this version.
             Type::Varchar { .. } => Some(Value::from(holder)),
             _ => convert(&Value::from(holder), *key_type).ok(),

@@ -1,4 +1,5 @@
-//! Redistributes a recovered database over another number of partitions, for `tollgate restore --partitions`.
+//! Redistributes a recovered database over another number of partitions, for `tollgate restore --partitions`,
+//! and reduces it to the keys of one cell, for `--cell`.
 //!
 //! Tables are copied one at a time. Rows of the disk tier are streamed, and written to new data files as they
 //! accumulate. The result is one snapshot per partition and an empty log. Anything that cannot be carried
@@ -6,6 +7,7 @@
 
 mod decisions;
 mod homes;
+mod split;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -20,9 +22,13 @@ use std::{
 };
 use tollgate_cluster::replica::{FOUNDING_INDEX, Position};
 use tollgate_engine::partition::Partition;
-use tollgate_procedures::builtin::tables::{TollgateGroupsRef, TollgateSessionsRef};
+use tollgate_procedures::builtin::{
+    cell,
+    tables::{TollgateGroupsRef, TollgateSessionsRef},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
+    cell::CellMap,
     derived::{BACKFILLS, PENDING_DEPLOYMENTS},
     record::{column_value, decode_row},
     ring::Ring,
@@ -39,18 +45,20 @@ const BUFFER_BYTES: usize = 32 << 20;
 /// Size limit of all copies of stored responses.
 const SESSION_BYTES_MAX: usize = 256 << 20;
 
-/// The options for changing the partition count.
+/// The options for changing the partition count, or the keys that a database holds.
 #[derive(Clone, Copy, Debug)]
-pub struct Repartition {
+pub struct Repartition<'a> {
     pub partitions: u16,
     /// Whether to keep one of several decisions that have the same ID and new partition, instead of failing.
     pub drops_duplicate_ids: bool,
+    /// The cell whose keys to keep. If `None`, all keys are kept.
+    pub cell: Option<&'a CellMap>,
 }
 
 /// A function that moves the rows of a partition's tiered tables to disk.
 type Spill<'a> = &'a dyn Fn(u16, &mut Store) -> Result<()>;
 
-impl Repartition {
+impl Repartition<'_> {
     /// Writes the snapshots and the log to `data_dir`, and returns the warnings.
     pub(crate) fn run(
         self,
@@ -91,7 +99,7 @@ impl Repartition {
             catalog,
             sources,
             old_ring: &Ring::new(sources.len() as u16),
-            ring: &Ring::new(self.partitions),
+            ring: &Ring::new(self.partitions).in_cell(self.cell.cloned()),
             targets: (0..self.partitions).map(|_| Store::new(catalog.clone())).collect(),
             buffered: vec![0; usize::from(self.partitions)],
             spill,
@@ -99,6 +107,7 @@ impl Repartition {
             warnings: BTreeMap::new(),
         };
 
+        mover.begin_cell()?;
         for (id, table) in tables().filter(|(id, _)| rows(*id) > 0) {
             mover.table(id, table)?;
         }
@@ -151,9 +160,16 @@ impl Mover<'_> {
         match name {
             _ if table.is_stream() || table.decision_table().is_some() => Ok(()),
             _ if table.copy_source().is_some() && self.is_incomplete(id) => Ok(()),
-            _ if table.partition_column.is_some() => {
-                self.route(name, |from, row| target_of(ring, table, from, row))
-            }
+            _ if self.needs_rebuild(table) => self.restart_backfill(Value::Integer(id.into())),
+            _ if table.partition_column.is_some() => self.each_row(name, |mover, _, source, row| {
+                if !mover.keeps_row(table, row) {
+                    return Ok(());
+                }
+                mover.insert(target_of(ring, table, source, row), id, row)
+            }),
+            // See `Mover::begin_cell`.
+            cell::TABLE => Ok(()),
+            "TOLLGATE_DELIVERIES" if !self.is_heir() => Ok(()),
             _ if self.catalog.is_replicated(id) => self.route(name, |_, _| 0),
             "TOLLGATE_DECLARATIONS" | "TOLLGATE_IMPORT_CLOCKS" => self.copy_to_all(name),
             "TOLLGATE_COUNTERS" => self.counters(table),
@@ -197,10 +213,9 @@ impl Mover<'_> {
             "TOLLGATE_CONTROL_DRAWS" => Ok(()),
             "TOLLGATE_SESSIONS" => self.sessions(id),
             // Cursors refer to the old partitions, so a backfill starts over.
-            BACKFILLS => self.each_row(name, |mover, _, _, row| {
-                let values = [column_value(table, row, 0), Value::Varbinary(Vec::new()), Value::BigInt(0)];
-                (0..all).try_for_each(|target| mover.upsert(target, id, &values))
-            }),
+            BACKFILLS => {
+                self.each_row(name, |mover, _, _, row| mover.restart_backfill(column_value(table, row, 0)))
+            }
             "TOLLGATE_REBASES" => self.each_row(name, |mover, _, _, row| {
                 let values = [column_value(table, row, 0), Value::Null];
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))

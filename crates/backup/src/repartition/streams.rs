@@ -10,9 +10,13 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
 };
-use tollgate_procedures::builtin::tables::{TollgateExportsRef, TollgateOffsetsRef};
+use tollgate_procedures::builtin::{
+    exports::INHERITED_US,
+    tables::{TollgateExportsRef, TollgateOffsetsRef},
+};
 use tollgate_schema::{
     catalog::{TableId, TableKind, TopicSource},
+    row::RowRef,
     value::Value,
 };
 
@@ -38,6 +42,7 @@ struct Positions {
     new: BTreeMap<usize, u64>,
     /// The number of rows that were read, but now follow an unread row.
     repeated: u64,
+    unread: u64,
 }
 
 type Readers = BTreeMap<Reader, Positions>;
@@ -57,11 +62,18 @@ impl Mover<'_> {
                     }
                 }
                 TableKind::View(view) if catalog.table(view.source).is_stream() => {
+                    let is_heir = self.is_heir();
+                    let mut targets = std::mem::take(&mut self.targets);
                     for (source, store) in self.sources.iter().enumerate() {
+                        let target = |row: RowRef<'_>| {
+                            let is_kept = self.keeps_message(catalog.table(view.source), table, row);
+                            is_kept.unwrap_or(is_heir).then(|| target_of(ring, table, source, row))
+                        };
                         store
-                            .copy_groups(id, &mut self.targets, &|row| target_of(ring, table, source, row))
+                            .copy_groups(id, &mut targets, &target)
                             .map_err(|error| anyhow!(error.message(catalog)))?;
                     }
+                    self.targets = targets;
                 }
                 _ => {}
             }
@@ -135,6 +147,8 @@ impl Mover<'_> {
             }
         }
 
+        // Every cell keeps the audit log.
+        let keeps_unkeyed = self.is_heir() || !table.is_readable_stream();
         let mut rows: Vec<_> =
             sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()).collect();
         let firsts =
@@ -149,6 +163,11 @@ impl Mover<'_> {
             }
 
             let row = row.row();
+            self.progress.add(1);
+            if !self.keeps_message(table, table, row).unwrap_or(keeps_unkeyed) {
+                continue;
+            }
+
             let target = target_of(self.ring, table, source, row);
             let offset = self.targets[target].load_stream_row(id, row, at_us);
             let offset = offset.map_err(|error| anyhow!(error.message(self.catalog)))?;
@@ -158,12 +177,12 @@ impl Mover<'_> {
                     positions.repeated += u64::from(positions.new.contains_key(&target));
                 } else {
                     positions.new.entry(target).or_insert(offset);
+                    positions.unread += 1;
                 }
             }
 
             self.buffered[target] += size_of_val(&at_us) + row.fixed.len() + row.tail.len();
             self.commit(target)?;
-            self.progress.add(1);
         }
 
         Ok(())
@@ -174,12 +193,13 @@ impl Mover<'_> {
         for target in 0..self.targets.len() {
             let end = self.targets[target].stream_bounds(stream).1;
             let offset = Value::BigInt(*positions.new.get(&target).unwrap_or(&end) as i64);
-            let at = Value::Timestamp(positions.at_us);
             match reader {
                 Reader::Export(export) => {
+                    let at = Value::Timestamp(INHERITED_US);
                     self.upsert(target, positions.table, &[export.as_str().into(), name.into(), offset, at])?;
                 }
                 Reader::Group { group, topic } => {
+                    let at = Value::Timestamp(positions.at_us);
                     let part = Value::Integer(target as i32);
                     let epoch = Value::Integer(-1);
                     let values =
@@ -201,6 +221,15 @@ impl Mover<'_> {
         };
 
         self.warn(&what, positions.repeated);
+
+        if let (Reader::Export(export), Some(_)) = (reader, self.ring.cell()) {
+            let what = format!(
+                "rows of {name} that export {export} has yet to send, and repeats if the original cell sent \
+                 them after the backup"
+            );
+            self.warn(&what, positions.unread);
+        }
+
         Ok(())
     }
 }

@@ -8,7 +8,10 @@ use tollgate_rules::{
     PolicyName,
     runtime::labels::{EventLabel, Label},
 };
-use tollgate_schema::catalog::PackDef;
+use tollgate_schema::{
+    catalog::PackDef,
+    cell::{Ownership, Partitioner},
+};
 
 const SCHEMA: &str = "
     CREATE TABLE pays (id BIGINT NOT NULL, who BIGINT NOT NULL, at TIMESTAMP NOT NULL, label VARCHAR(8));
@@ -35,7 +38,7 @@ fn convert(
     partitions: u16,
     drops_duplicate_ids: bool,
 ) -> Result<(Vec<Store>, Vec<String>)> {
-    Repartition { partitions, drops_duplicate_ids }.redistribute(
+    Repartition { partitions, drops_duplicate_ids, cell: None }.redistribute(
         &Vec::from_iter(stores),
         &|_, _| Ok(()),
         &mut (),
@@ -133,7 +136,8 @@ fn duplicate_ids_are_dropped_only_on_request() {
 
 #[test]
 fn every_system_table_has_a_placement() {
-    for table in builtin::catalog().tables.iter().filter(|def| !decisions::TABLES.contains(&&*def.name)) {
+    let needs_valid_rows = [decisions::TABLES, &[cell::TABLE]].concat();
+    for table in builtin::catalog().tables.iter().filter(|def| !needs_valid_rows.contains(&&*def.name)) {
         let mut stores = empty("");
         let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
             Some(_) => Value::BigInt(0),
@@ -247,4 +251,67 @@ fn removed_topic_partitions_are_appended() {
     };
     assert_eq!(numbers("TOLLGATE_LOGS"), [[1, 12, 20]]);
     assert_eq!(numbers("TOLLGATE_BATCHES"), [[1, 15, 10], [1, 20, 15]]);
+}
+
+/// Restores `stores` as the cell with the given partitions of four, by the key `who`.
+fn split(stores: &[Store], partitions: &str) -> Result<(Vec<Store>, CellMap)> {
+    let ownership = Ownership {
+        key: "who".to_string(),
+        partitioner: Partitioner::Crc32,
+        topic_partitions: 4,
+        partitions: partitions.parse()?,
+    };
+    let map = CellMap { name: String::new(), ownership, cells: Vec::new() };
+
+    let options = Repartition { partitions: 4, drops_duplicate_ids: false, cell: Some(&map) };
+    let (stores, warnings) = options.redistribute(&Vec::from_iter(stores), &|_, _| Ok(()), &mut ())?;
+    assert_eq!(warnings, [""; 0]);
+    Ok((stores, map))
+}
+
+#[test]
+fn cell_keeps_the_decisions_and_records_of_its_keys() {
+    let whole = decided((0..60).map(|id| (id, id % 40)));
+    let (half, _) = split(&whole, "0-1").unwrap();
+    let (quarter, map) = split(&half, "1").unwrap();
+
+    let expected = (0..60).filter(|id| map.partition_of(&Value::BigInt(id % 40)) == Some(1)).count();
+    assert!((1..30).contains(&expected));
+    for table in
+        decisions::TABLES.iter().chain(&["PAYS", "TOLLGATE_DECISIONS_OF_PAYS", "TOLLGATE_LABELS_OF_PAYS"])
+    {
+        assert_eq!(quarter.iter().map(|store| rows(store, table).len()).sum::<usize>(), expected, "{table}");
+    }
+
+    let (resized, _) = convert(&quarter, 2, false).unwrap();
+    assert_eq!(cell::read(&resized[0]), Some(map.ownership));
+
+    let error = split(&half, "1-2").map(drop).unwrap_err().to_string();
+    assert!(error.contains("the backup holds only topic partitions 0-1 of 4"), "{error}");
+}
+
+#[test]
+fn each_stream_row_goes_to_exactly_one_cell() {
+    let mut whole = empty(
+        "CREATE STREAM keyed PARTITION ON COLUMN who (who BIGINT NOT NULL);
+         CREATE VIEW counts AS SELECT who, COUNT(*) AS n FROM keyed GROUP BY who;
+         CREATE STREAM unkeyed (who BIGINT NOT NULL);",
+    );
+    let ring = Ring::new(4);
+    for who in 0..40 {
+        for stream in ["KEYED", "UNKEYED"] {
+            insert(&mut whole[usize::from(ring.partition_of_int(who))], stream, &[Value::BigInt(who)], who);
+        }
+    }
+
+    for (partitions, unkeyed) in [("0,2", 40), ("1,3", 0)] {
+        let (stores, map) = split(&whole, partitions).unwrap();
+        let count = |name| {
+            let id = stores[0].catalog().find(name).unwrap();
+            stores.iter().map(|store| store.count(id) as usize).sum::<usize>()
+        };
+
+        let keyed = (0..40).filter(|who| map.owns(map.partition_of(&Value::BigInt(*who)).unwrap())).count();
+        assert_eq!(["KEYED", "COUNTS", "UNKEYED"].map(count), [keyed, keyed, unkeyed]);
+    }
 }
