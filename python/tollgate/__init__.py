@@ -5,7 +5,7 @@ See docs/guides/python.md in the Tollgate repository.
 
 from ._client import Client, Decision, ImportResult, Label, LabelResult
 from ._training import TrainingSet, read_training_set, save_model
-from ._transport import RequestError, TollgateError, UnavailableError
+from ._transport import RequestError, TollgateError, UnavailableError, WrongCellError
 
 __all__ = [
     "Client",
@@ -17,6 +17,7 @@ __all__ = [
     "TollgateError",
     "TrainingSet",
     "UnavailableError",
+    "WrongCellError",
     "read_training_set",
     "save_model",
 ]

@@ -145,7 +145,8 @@ class Client:
     ) -> Decision:
         """Submits an event to a policy's HTTP path. The event counts once, however often it is retried.
 
-        A dry run stores nothing, and adds the field `features` to the decision.
+        A dry run stores nothing, and adds the field `features` to the decision. If another cell owns the
+        event's key, the request is sent there.
         """
         if not path.startswith("/"):
             raise ValueError(f"expected the `path` from the policy's [http] section, but got {path!r}")
@@ -154,7 +155,7 @@ class Client:
         if deadline_ms is not None:
             headers["Deadline-Ms"] = str(deadline_ms)
         query = "?dry_run=true" if dry_run else ""
-        response = self._transport.request(path + query, encode(dict(event)), headers)
+        response = self._transport.request_owner(path + query, encode(dict(event)), headers)
         _warn(response.headers.getlist("Tollgate-Warning"))
         return Decision(response.json(), response.status == 202, key)
 
@@ -260,6 +261,8 @@ class Client:
 
         body = encode({"sql": sql, "parameters": parameters, "read_only": True})
         response = self._transport.request("/api/v1/sql?format=arrow", body, None, _BATCH_TIMEOUT)
+        if cell := response.headers.get("Tollgate-Cell"):
+            _warn([f"the result covers only cell {cell}"])
         return pyarrow.ipc.open_stream(response.data).read_pandas(integer_object_nulls=True)
 
     def _post_batch(self, policy: str, endpoint: str, body: Mapping[str, Any]) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 import random
 import ssl
@@ -11,6 +12,8 @@ from collections.abc import Mapping, Sequence
 import urllib3
 
 _RETRYABLE_STATUSES = {408, 502, 503, 504}
+# After a split, a cell with an outdated map names a cell that refers the client again.
+_REFERRALS_MAX = 3
 
 
 class TollgateError(Exception):
@@ -29,6 +32,15 @@ class RequestError(TollgateError):
         return f"{field}{self.message} ({self.status} {self.code})"
 
 
+class WrongCellError(RequestError):
+    """The key belongs to another cell. `cell` is its name, and `urls` lists its nodes."""
+
+    def __init__(self, message: str, cell: str, urls: Sequence[str]) -> None:
+        super().__init__(421, "wrong_cell", message)
+        self.args = (message, cell, urls)
+        self.cell, self.urls = cell, tuple(urls)
+
+
 class UnavailableError(TollgateError):
     """No node answered in time. The request may have committed.
 
@@ -43,10 +55,16 @@ class UnavailableError(TollgateError):
 def _error(response: urllib3.BaseHTTPResponse) -> RequestError:
     try:
         error = response.json()["error"]
+        if error["code"] == "wrong_cell":
+            return WrongCellError(error["message"], error["cell"]["name"], error["cell"]["urls"])
         return RequestError(response.status, error["code"], error["message"], error.get("parameter"))
     except (ValueError, KeyError, TypeError):
         # A proxy can answer with anything.
         return RequestError(response.status, "unknown", response.data[:200].decode(errors="replace"))
+
+
+def _is_encrypted(urls: Sequence[str]) -> bool:
+    return all(url.startswith("https://") for url in urls)
 
 
 class Transport:
@@ -64,12 +82,34 @@ class Transport:
             raise ValueError(f"expected URLs such as http://127.0.0.1:8080, but got {urls!r}")
         self._urls = [url.rstrip("/") for url in urls]
         self._headers = {"Content-Type": "application/json", "Accept": "application/json", **headers}
-        self._pool = urllib3.PoolManager(maxsize=32, retries=False, ssl_context=tls)
+        self._pool = urllib3.PoolManager(num_pools=256, maxsize=32, retries=False, ssl_context=tls)
         self._timeout, self._retry_for = timeout, retry_for
         self._preferred = 0
+        self._cells: dict[tuple[str, ...], Transport] = {}
 
     def close(self) -> None:
         self._pool.clear()
+
+    def request_owner(self, path: str, body: bytes, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
+        """Sends a request about one key, and follows referrals to the cell that owns it."""
+        transport = self
+        for _ in range(_REFERRALS_MAX):
+            try:
+                return transport.request(path, body, headers)
+            except WrongCellError as error:
+                # Credentials that were sent encrypted must not be sent again in plaintext.
+                if _is_encrypted(transport._urls) and not _is_encrypted(error.urls):
+                    raise
+                transport = self._cell(error.urls)
+        return transport.request(path, body, headers)
+
+    def _cell(self, urls: tuple[str, ...]) -> Transport:
+        """Returns the transport for another cell, which shares the connection pool."""
+        if urls not in self._cells:
+            other = copy.copy(self)
+            other._urls, other._preferred = list(urls), 0
+            self._cells[urls] = other
+        return self._cells[urls]
 
     def request(
         self,

@@ -6,6 +6,7 @@ mod accounts;
 mod audit;
 mod backup;
 mod call;
+mod cells;
 mod cluster;
 mod completions;
 #[cfg(feature = "demo")]
@@ -111,6 +112,7 @@ enum Command {
     Explain(explain::Explain),
     Status(status::Status),
     Cluster(cluster::Cluster),
+    Cells(cells::Cells),
     User(accounts::User),
     Role(accounts::Role),
     ApiKey(accounts::ApiKey),
@@ -163,6 +165,7 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
         Command::Explain(explain) => explain.run(),
         Command::Status(status) => status.run(),
         Command::Cluster(cluster) => cluster.run(),
+        Command::Cells(cells) => cells.run(),
         Command::User(user) => user.run(),
         Command::Role(role) => role.run(),
         Command::ApiKey(key) => key.run(),

@@ -20,6 +20,7 @@ use tollgate_rules::deploy::deployments::DeploymentProgress;
 use tollgate_services::status::{
     calls::{CallStatus, ProcedureStatus, RecentLatency},
     capacity::{CapacityStatus, Projection},
+    cell::CellStatus,
     imports::ImportStatus,
     node_status::{LogStatus, MachineStatus, PortsStatus, ProcessStatus},
     service::ServiceState,
@@ -49,6 +50,7 @@ const SELECTORS: [&str; 8] =
 #[derive(Default, Deserialize)]
 struct Report {
     cluster: Option<ClusterReport>,
+    cell: Option<CellStatus>,
     calls: CallStatus,
     storage: StorageStatus,
     disk_tier: DiskTierStats,
@@ -75,6 +77,13 @@ impl Status {
             print_line(&format!("{http}  {}", health_text(&health)))?;
             if health.status != ServiceState::Recovering {
                 let report = fetch_report(&http)?;
+                if let Some(CellStatus { name, layout, .. }) = &report.cell {
+                    print_line(&format!(
+                        "this covers only cell {} (1 of {} cells); see `tollgate cells status`",
+                        cell(name),
+                        layout.map.len()
+                    ))?;
+                }
                 for pending in &report.deployments {
                     print_line(&super::rules::pending::text(pending))?;
                 }
@@ -106,6 +115,7 @@ fn add_statistics(line: &mut Map<String, Json>, node: &ServerAddress, host_id: i
     }
 
     let report = fetch_report(node)?;
+    line.insert("cell".to_string(), json!(report.cell));
     line.insert("disk_tier".to_string(), json!(report.disk_tier));
     line.insert("capacity".to_string(), json!(report.capacity));
     line.insert("deployments".to_string(), json!(report.deployments));

@@ -78,6 +78,9 @@ pub struct SessionInfo {
     pub login_required: bool,
     /// Whether OpenID Connect is configured.
     pub single_sign_on: bool,
+    /// The name of the cell, if the cluster holds only some of the keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cell: Option<String>,
 }
 
 fn describe(context: &HttpContext, caller: &Caller) -> Json<SessionInfo> {
@@ -88,6 +91,7 @@ fn describe(context: &HttpContext, caller: &Caller) -> Json<SessionInfo> {
         permissions: permissions.map(|permission| permission.to_string()).collect(),
         login_required: !context.security.is_auth_disabled(),
         single_sign_on: context.security.provider.is_some(),
+        cell: context.router.ring().cell().map(|cell| cell.name.clone()),
     })
 }
 

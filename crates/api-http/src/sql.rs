@@ -132,7 +132,10 @@ pub(crate) fn routes() -> Routes {
     responses((
         status = 200,
         description = "The result of each statement (JSON), or of the last statement (other formats)",
-        headers(("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds")),
+        headers(
+            ("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds"),
+            ("Tollgate-Cell" = String, description = "The cell that the result covers, if any"),
+        ),
         content(
             (SqlResponse<'_> = "application/json"),
             (String = "text/csv"),
@@ -195,7 +198,10 @@ async fn run_sql(
 
     let bytes = bytes.await.map_err(|_| ApiError::internal("cannot encode the response"))??;
     let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
-    Ok((headers, bytes).into_response())
+
+    // Only JSON can carry the notice that says the same.
+    let cell = context.router.ring().cell().map(|cell| [("tollgate-cell", cell.name.clone())]);
+    Ok((headers, cell, bytes).into_response())
 }
 
 /// A guard that cancels a query when dropped.

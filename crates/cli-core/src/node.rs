@@ -30,6 +30,11 @@ pub struct NodeUrl {
 }
 
 impl NodeUrl {
+    /// Returns the option with a comma-separated list of URLs.
+    pub fn new(urls: String) -> NodeUrl {
+        NodeUrl { url: Some(urls), selected: OnceLock::new() }
+    }
+
     /// Returns the nodes that the option or the environment names. The list is empty if neither is set.
     pub fn named(&self) -> Result<Vec<ServerAddress>> {
         let (source, list) = match (&self.url, env::var_os(URL_VARIABLE)) {

@@ -88,6 +88,12 @@ function Route({ url, name, path }) {
   return html`<${PageHeader} title=${ROUTES[name].title} /><${ErrorNotice} error=${error} />`;
 }
 
+function CellNotice({ name }) {
+  return html`<${Notice} title="Cell ${name}.">
+    Figures, searches and changes cover only the keys of this cell.
+  <//>`;
+}
+
 export function App() {
   const [session, url, main] = [useSession(), useLocation(), useRef()];
   const startup = useQuery(start);
@@ -106,6 +112,7 @@ export function App() {
     ${hasNavigation && html`<${Header} current=${name} />`}
     <main id="page" class="stack" tabindex="-1" ref=${main}>
       ${!startup.data && html`<${PageHeader} title="Tollgate" />`}
+      ${hasNavigation && session.cell && html`<${CellNotice} name=${session.cell} />`}
       <${Async} query=${startup}>
         ${() => html`<${Route} key=${session.user} url=${url} name=${name} path=${path} />`}
       <//>

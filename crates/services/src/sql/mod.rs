@@ -108,7 +108,7 @@ pub struct Request {
     pub rows_max: usize,
     /// The result columns that a client expects from a CALL that it has prepared.
     pub described_columns: Option<Vec<Column>>,
-    /// Receives the notices of a CALL, even if it fails.
+    /// Receives the notices, even if the request fails.
     pub notices: Notices,
 }
 
@@ -252,6 +252,11 @@ pub async fn run(
     }
 
     context.caller().require(Permission::SqlRead, "run SQL queries")?;
+    if let Some(cell) = service.router.ring().cell() {
+        let scope = format!("this covers only cell {} (1 of {} cells)", cell.name, cell.cells.len());
+        *request.notices.lock() = vec![Diagnostic::new("NOTICE", "00000", scope)];
+    }
+
     let request = Arc::new(request);
     let mut attempts = 1;
 

@@ -5,6 +5,7 @@
 pub mod call_stats;
 pub mod calls;
 pub mod capacity;
+pub mod cell;
 pub mod connections;
 pub mod consumer_lag;
 pub mod exports;

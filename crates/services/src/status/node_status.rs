@@ -7,6 +7,7 @@
 use super::{
     calls::CallStatus,
     capacity::{CapacityStatus, Growth},
+    cell::CellStatus,
     exports::{ExportStatusSource, PartitionExportStatus},
     imports::{ImportStatus, ImportStatusSource},
     service::{HealthMonitor, ServiceStatus},
@@ -87,6 +88,8 @@ pub struct NodeStatus {
     pub version: &'static str,
     pub service: ServiceStatus,
     pub cluster: Option<ClusterReport>,
+    /// Null unless the cluster is a cell. All other sections then cover only that cell.
+    pub cell: Option<CellStatus>,
     pub calls: CallStatus,
     pub storage: StorageStatus,
     pub disk_tier: DiskTierStats,
@@ -199,6 +202,7 @@ impl NodeStatus {
             version: env!("CARGO_PKG_VERSION"),
             service: ServiceStatus::gather(&source.health),
             cluster: source.cluster.as_ref().map(|cluster| cluster.report()),
+            cell: CellStatus::gather(&source.router),
             calls: CallStatus::gather(
                 &source.board,
                 &source.router,
