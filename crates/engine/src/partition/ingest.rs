@@ -167,8 +167,10 @@ fn write_dead_letters(
         let offset_header = if header.is_import { "tollgate.offset" } else { "tollgate.record" };
         headers.push((offset_header, Some(offset.as_bytes())));
 
-        // A timestamp in the future would block retention for all later dead letters.
-        let timestamp_ms = record.timestamp_ms.min(tx.now_us() / 1000);
+        // A timestamp in the future would block retention for all later dead letters. With the time of an old
+        // backlog, retention would delete the dead letter of an imported record at once.
+        let now_ms = tx.now_us() / 1000;
+        let timestamp_ms = if header.is_import { now_ms } else { record.timestamp_ms.min(now_ms) };
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
         max_time_ms = max_time_ms.max(timestamp_ms);
 
