@@ -5,7 +5,7 @@
 
 use crate::{catalog::TableDef, record::column_value, row::RowRef, value::Value};
 use serde::Deserialize;
-use std::{collections::BTreeSet, fmt, io::Write, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
 /// The function with which Kafka producers choose the partition of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -39,7 +39,7 @@ impl Partitioner {
     fn hash(self, key: &[u8]) -> u32 {
         match self {
             Partitioner::Murmur2 => murmur2(key) & 0x7fff_ffff,
-            Partitioner::Crc32 => crc32fast::hash(key),
+            Partitioner::Crc32 => crc32(key),
             Partitioner::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
         }
     }
@@ -63,6 +63,14 @@ fn murmur2(key: &[u8]) -> u32 {
 
     hash = (hash ^ hash >> 13).wrapping_mul(MULTIPLIER);
     hash ^ hash >> 15
+}
+
+/// Computes zlib's CRC-32, which is not the CRC-32C of Kafka's record batches.
+fn crc32(key: &[u8]) -> u32 {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
+
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
+    !key.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
 }
 
 fn fnv1a(key: &[u8]) -> u32 {
@@ -193,15 +201,10 @@ impl CellMap {
     #[inline]
     pub fn partition_of(&self, key: &Value) -> Option<u16> {
         let Ownership { partitioner, topic_partitions, .. } = self.ownership;
-        if let Value::Varchar(text) = key {
-            return Some(partitioner.partition(text.as_bytes(), topic_partitions));
-        }
-
-        let mut digits = [0; 20];
-        let mut unused = &mut digits[..];
-        write!(unused, "{}", key.as_integer()?).expect("a 64-bit integer has at most 20 characters");
-        let unused = unused.len();
-        Some(partitioner.partition(&digits[..digits.len() - unused], topic_partitions))
+        Some(match key {
+            Value::Varchar(text) => partitioner.partition(text.as_bytes(), topic_partitions),
+            number => partitioner.partition(number.as_integer()?.to_string().as_bytes(), topic_partitions),
+        })
     }
 
     /// Returns the topic partition of a row, or `None` if the row has no cell key.
