@@ -1,7 +1,7 @@
 //! Installs the Python package from the repository, checks its types and runs its tests against a cluster.
 
 use super::tools;
-use crate::support::{Settings, cluster::Cluster, programs};
+use crate::support::{Settings, cells::Cells, cluster::Cluster, programs};
 use std::path::Path;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
@@ -26,6 +26,19 @@ fn installed_package_passes_its_tests() {
     python.env("PYTHONPATH", site.path()).env("TOLLGATE_TEST_URLS", urls.join(" "));
     python.env("TOLLGATE_TEST_LEADER", cluster.nodes[0].process_id().to_string());
     programs::run(python.arg(tests.join("test_client.py")));
+}
+
+#[test]
+fn client_follows_referrals_between_cells() {
+    let tests = Path::new(PACKAGE).join("tests");
+    let settings =
+        Settings { keys: "compiled_schemas = false", packs: vec![tests.join("shop")], ..Settings::default() };
+    let cells = Cells::start("customer_id", &[("a", "0-3"), ("b", "4-7")], settings);
+    let urls: Vec<_> = cells.servers.iter().map(|cell| format!("http://{}", cell.http)).collect();
+
+    let mut python = tools::venv_python(&tools::installed("pyarrow"));
+    python.env("PYTHONPATH", PACKAGE).env("TOLLGATE_TEST_URLS", urls.join(" "));
+    programs::run(python.arg("-B").arg(tests.join("test_cells.py")));
 }
 
 #[test]

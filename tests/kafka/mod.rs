@@ -2,6 +2,7 @@
 //! test it with third-party clients.
 
 mod avro;
+mod cells;
 mod exactly_once;
 mod import;
 mod lag;

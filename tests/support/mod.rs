@@ -3,6 +3,7 @@
 
 pub(crate) mod ad_hoc;
 pub(crate) mod avro;
+pub(crate) mod cells;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod documents;

@@ -1,6 +1,7 @@
 //! Tests exactly-once and at-least-once export to an Apache Kafka broker, while the server and the broker are
 //! killed at random times.
 
+mod cells;
 mod load;
 mod reader;
 
