@@ -302,6 +302,12 @@ fn node_refuses_to_start_with_other_keys() {
     std::fs::write(&file, original.replace("'b'", "'renamed'")).unwrap();
     server.restart();
 
+    // An existing database can become a cell only while it has no keys.
+    let mut empty = Server::start();
+    empty.stop();
+    empty.change_config("[log]", &format!("[cell]{cell}[log]"));
+    empty.restart();
+
     let mut whole = Server::start();
     line::new_card(&mut whole.connect(), 1, 100);
     whole.stop();

@@ -57,7 +57,7 @@ pub fn check(stores: &[&Store], configured: Option<&Ownership>) -> Result<(), Ab
     let has_keys = |key: &str| {
         let mut tables = (0..).zip(&stores[0].catalog().tables);
         tables.any(|(id, table)| {
-            key_column(table, key).is_some() && stores.iter().any(|store| !store.is_empty(id))
+            key_column(table, key).is_some() && stores.iter().any(|store| store.estimated_count(id) > 0)
         })
     };
 
