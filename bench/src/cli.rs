@@ -66,6 +66,14 @@ pub(crate) enum Command {
     Schema(SchemaArgs),
     /// Compare the Kafka port with Apache Kafka, and measure exports
     Kafka(KafkaArgs),
+    /// Compare the rows and CPU time of four cells with those of one server, on a backlog in Apache Kafka
+    Cells {
+        /// Number of payments
+        #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(1_000..))]
+        records: u64,
+        #[command(flatten)]
+        tollgate: TollgateArgs,
+    },
     /// Measure replication overhead and failover time on a three-node cluster
     Cluster(ClusterArgs),
     /// Measure tail latency during a rolling upgrade that follows the Helm chart's steps

@@ -100,6 +100,7 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
             samples,
             &kafka::run(&kafka::Plan { records: args.records }, &args.tollgate.options())?,
         ),
+        Command::Cells { records, tollgate } => kafka::cells::run(*records, &tollgate.options(), samples)?,
         &Command::Cluster(ClusterArgs { kills, stall_seconds, ref phases }) => {
             let plan = cluster::Plan {
                 history: phases.node.history(),

@@ -5,6 +5,7 @@
 //! fixed rate use in-process librdkafka clients (see `sender` and `reader`).
 
 pub(crate) mod broker;
+pub(crate) mod cells;
 mod export;
 mod generator;
 mod latency;

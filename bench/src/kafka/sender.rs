@@ -73,9 +73,19 @@ impl Sender {
 
     /// Sends `value(n)` for each `n` in `0..records` at full speed. Returns acknowledged records per second.
     pub(crate) fn saturate(&self, records: u64, value: impl Fn(u64) -> String) -> anyhow::Result<f64> {
+        self.saturate_keyed(records, |number| (None, value(number)))
+    }
+
+    /// Like [`Sender::saturate`], for records that may have a key.
+    pub(super) fn saturate_keyed(
+        &self,
+        records: u64,
+        record: impl Fn(u64) -> (Option<String>, String),
+    ) -> anyhow::Result<f64> {
         let start_ns = now_ns();
         for number in 0..records {
-            self.send(&value(number))?;
+            let (key, value) = record(number);
+            self.send(key.as_deref(), &value)?;
             if number.is_multiple_of(1000) {
                 self.producer.poll(Duration::ZERO);
             }
@@ -97,7 +107,7 @@ impl Sender {
         while number < records {
             let now = now_ns();
             while number < records && schedule.intended_ns(number) <= now {
-                self.send(&value(number))?;
+                self.send(None, &value(number))?;
                 number += 1;
             }
 
@@ -110,9 +120,10 @@ impl Sender {
         Ok(schedule)
     }
 
-    /// Sends a record to a random partition. Sleeps while the queue is full, to leave the CPUs to the server.
-    fn send(&self, value: &str) -> anyhow::Result<()> {
-        let mut record: BaseRecord<'_, (), str> = BaseRecord::to(&self.topic).payload(value);
+    /// Sends a record, to a random partition if it has no key. Sleeps while the queue is full, to leave the
+    /// CPUs to the server.
+    fn send(&self, key: Option<&str>, value: &str) -> anyhow::Result<()> {
+        let mut record = BaseRecord { key, ..BaseRecord::to(&self.topic).payload(value) };
         while let Err((error, unsent)) = self.producer.send(record) {
             let is_full = matches!(error, KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull));
             ensure!(is_full, "cannot send a record to {}: {error}", self.topic);
