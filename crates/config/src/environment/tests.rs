@@ -18,8 +18,7 @@ fn load(text: &str, assignments: &[&str]) -> Result<Config, String> {
 #[test]
 fn every_key_can_be_overridden() {
     let file = "[[users]]\nname = 'a'\n[[import]]\n[[export]]\n[[kafka.topics]]";
-    let values =
-        "7777 77 true false 10.0.0.7:7 10.0.0.7 async json csv latest required exactly_once crc32 PLAIN \
+    let values = "7777 77 true false 10.0.0.7:7 10.0.0.7 async json csv latest required exactly_once crc32 PLAIN \
          {a='7'} {a=['7']}";
     let settings = |assignments: &[&str]| {
         let config = parse("", file, &environment(assignments)).ok()?;
