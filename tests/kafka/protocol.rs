@@ -92,11 +92,10 @@ fn batches(partition: &PartitionData) -> Vec<Batch> {
     Batches::new(Bytes::from(partition.records.0.concat())).map(|batch| batch.expect("valid batch")).collect()
 }
 
-/// Returns a batch with a current timestamp, so that retention does not delete it before it is fetched.
+/// Returns a batch with a timestamp that is older than any retention.
 fn invalid_recharge() -> Bytes {
     let mut writer = BatchWriter::new();
-    let timestamp_ms = tollgate_sys::clock::wall_us() / 1000;
-    writer.push(&NewRecord { timestamp_ms, value: Some(b"no number,1,1"), ..NewRecord::default() });
+    writer.push(&NewRecord { timestamp_ms: 1, value: Some(b"no number,1,1"), ..NewRecord::default() });
     writer.finish(Compression::None, None).unwrap().to_vec().into()
 }
 
@@ -117,8 +116,9 @@ fn dead_letter_wakes_waiting_fetch() {
     assert_eq!(response.error, ErrorCode::None);
 
     let response = reader.receive(fetch("", 0, 0).api(), FETCH_VERSION).expect("the server responds");
-    let dead_letters: usize = fetched(response).iter().map(|partition| batches(partition).len()).sum();
-    assert_eq!(dead_letters, 1);
+    let dead_letters = Vec::from_iter(fetched(response).iter().flat_map(batches));
+    assert_eq!(dead_letters.len(), 1);
+    assert!(dead_letters[0].head.max_timestamp_ms > 1, "retention would delete the dead letter at once");
     assert!(start.elapsed().as_secs() < 30, "the fetch timed out instead of being woken");
 
     let metrics = http::get(server.http, "/metrics").expect("the server responds").body;

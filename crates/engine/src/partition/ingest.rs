@@ -135,8 +135,11 @@ fn write_dead_letters(
     log: (i64, i32),
     letters: &[DeadLetter<'_>],
 ) -> Result<(), Abort> {
+    // Retention would delete a dead letter at once if it kept the timestamp of an old record, and would stop at
+    // one with a timestamp in the future.
+    let timestamp_ms = tx.now_us() / 1000;
+
     let mut writer = BatchWriter::new();
-    let mut max_time_ms = i64::MIN;
     for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
         let part = record.part.to_string();
         let offset = record.offset.to_string();
@@ -167,20 +170,14 @@ fn write_dead_letters(
         let offset_header = if header.is_import { "tollgate.offset" } else { "tollgate.record" };
         headers.push((offset_header, Some(offset.as_bytes())));
 
-        // A timestamp in the future would block retention for all later dead letters. With the time of an old
-        // backlog, retention would delete the dead letter of an imported record at once.
-        let now_ms = tx.now_us() / 1000;
-        let timestamp_ms = if header.is_import { now_ms } else { record.timestamp_ms.min(now_ms) };
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
-        max_time_ms = max_time_ms.max(timestamp_ms);
 
         if writer.bytes() >= DEAD_LETTER_BATCH_BYTES || number + 1 == letters.len() {
             let full = std::mem::take(&mut writer);
             let count = full.count();
             let batch =
                 full.finish(Compression::None, None).map_err(|error| Abort::Internal(error.to_string()))?;
-            logs::append(tx, log, count, max_time_ms.saturating_mul(1000), &batch)?;
-            max_time_ms = i64::MIN;
+            logs::append(tx, log, count, timestamp_ms * 1000, &batch)?;
         }
     }
 
