@@ -194,6 +194,25 @@ fn misplaced_records_become_dead_letters_that_name_the_cause() {
 }
 
 #[test]
+fn imported_table_needs_the_cell_key_in_its_primary_key() {
+    let broker = broker(&[("devices", TOPIC_PARTITIONS)]);
+    let cells =
+        Cells::by_tenant(&[("a", "0-7")], import::section("devices", broker.kafka, "table = 'devices'"));
+    let server = &cells.servers[0];
+    let create = |key: &str| {
+        let columns = "id BIGINT NOT NULL, tenant VARCHAR(9) NOT NULL";
+        server.volt_sql(&format!("CREATE TABLE devices ({columns}, PRIMARY KEY ({key}))"));
+    };
+
+    create("id");
+    wait_for(server, "devices", |status| status["error"].to_string().contains("lacks the cell key tenant"));
+
+    server.volt_sql("DROP TABLE devices");
+    create("tenant, id");
+    wait_for(server, "devices", |status| status["state"] == "running");
+}
+
+#[test]
 fn changed_partition_count_blocks_the_import_unless_it_is_a_multiple() {
     let mut broker = broker(&[("pays", TOPIC_PARTITIONS)]);
     let import = import::section("pays", broker.kafka, "policy = 'shop.pay'");

@@ -190,6 +190,58 @@ fn events_see_earlier_reference_data_and_labels_wait_for_events() {
 }
 
 #[test]
+fn backlog_sees_the_lists_and_labels_of_its_own_time() {
+    const COUNT: i64 = 120;
+
+    let mut setup = Setup::new(&[
+        ("pays", "policy = 'shop.pay'\nafter = ['blocked', 'labels']"),
+        ("blocked", "list = 'blocked'"),
+        ("labels", "labels = 'shop.pay'"),
+    ]);
+
+    // Of the four payments of each card, the second follows its listing and the fourth a fraud label.
+    let start_ms = now_ms() - HOUR_MS;
+    for id in 0..COUNT {
+        let card = id / 4;
+        let at_ms = start_ms + id * 20_000;
+        setup.send("pays", (card % 3) as i32, at_ms, ("", payment(id, card, id, at_ms)));
+
+        let later_ms = at_ms + 10_000;
+        match id % 4 {
+            0 => setup.send("blocked", 0, later_ms, ("", json!({ "entry": card }))),
+            1 => setup.send("blocked", 0, later_ms, (&card.to_string(), Json::Null)),
+            2 => setup.send("labels", 0, later_ms, ("", json!({ "id": id, "label": "fraud" }))),
+            _ => {}
+        }
+    }
+    setup.source.flush();
+
+    setup.server.restart();
+    run_cli(&setup.server, &["import", "pause", "pays"]);
+    setup.deploy(&POLICY.replace("buyer.level > 1", "buyer.pays.within('1h').exists(p, p.label == 'fraud')"));
+    wait_for(&setup.server, "blocked", |status| status["error"].to_string().contains("the import pays"));
+
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    wait_for_offsets(&setup.server, "pays", COUNT);
+    let expected = ["PASS", "LISTED", "PASS", "TAGGED"].repeat(COUNT as usize / 4);
+    assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), expected);
+}
+
+#[test]
+fn topic_that_is_created_later_is_read_from_its_first_record() {
+    let broker = Server::start();
+    let dynamic_sections =
+        import::section("log", broker.kafka, "table = 'log'\nformat = 'csv'\nstart = 'latest'");
+    let server = Server::with(&Settings { dynamic_sections, ..Settings::default() });
+    server.volt_sql("CREATE TABLE log (number INTEGER)");
+    wait_for(&server, "log", |status| status["error"].to_string().contains("does not exist"));
+
+    super::retention::create_topic(&broker, "log", &[]);
+    Source::connect(broker.kafka, &[]).produce("log", 0, [1, 2]);
+    assert_eq!(wait_for_offsets(&server, "log", 2)["records"], 2);
+}
+
+#[test]
 fn bad_records_become_dead_letters_with_their_offsets() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     setup.start();

@@ -18,7 +18,7 @@ fn client(server: &Server) -> ClientConfig {
 }
 
 /// Creates a single-partition topic with the given settings.
-fn create_topic(server: &Server, name: &str, settings: &[(&str, &str)]) {
+pub(super) fn create_topic(server: &Server, name: &str, settings: &[(&str, &str)]) {
     let admin: AdminClient<DefaultClientContext> =
         client(server).create().expect("valid client configuration");
     let mut topic = NewTopic::new(name, 1, TopicReplication::Fixed(1));

@@ -43,7 +43,20 @@ impl Import {
                 let table = catalog
                     .find(name)
                     .ok_or_else(|| ImportError::NoTarget(format!("unknown table {name}")))?;
-                Ok(key_column(catalog.table(table), key).map_or(Share::All, |_| Share::Cell(cell)))
+                if key_column(catalog.table(table), key).is_none() {
+                    return Ok(Share::All);
+                }
+
+                // A tombstone has only the primary key, which must therefore determine the row's cell.
+                let delete = registry.find(&format!("{name}.delete"));
+                if delete.is_some_and(|delete| registry.get(delete).cell_parameter(key, catalog).is_none()) {
+                    return Err(ImportError::PrimaryKeySpansCells {
+                        table: name.to_string(),
+                        key: key.clone(),
+                    });
+                }
+
+                Ok(Share::Cell(cell))
             }
             ImportTarget::Procedure(name) => {
                 let procedure = registry.get(crate::target::find_procedure(&registry, name)?);

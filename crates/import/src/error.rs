@@ -34,6 +34,11 @@ pub enum ImportError {
     )]
     NoCellKey { procedure: String, key: String },
     #[error(
+        "the primary key of table {table} lacks the cell key {key}, so an update or a tombstone could miss \
+         the cell that has its row; add {key} to the primary key"
+    )]
+    PrimaryKeySpansCells { table: String, key: String },
+    #[error(
         "topic {topic} has {count} partitions instead of the {expected} in [cell], which sends keys to cells \
          that lack their history; raise the count to a multiple of {expected}, or use another topic"
     )]

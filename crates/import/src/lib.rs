@@ -7,6 +7,7 @@
 //! - `supervisor` runs one thread per import. It watches the topic and the stored state, and reports status.
 //! - `reader` runs while nothing prevents it, on a second thread. It consumes and applies batches of records.
 //! - `merge` orders the records of all partitions by time. It performs no I/O.
+//! - `order` keeps related imports in time order.
 //! - `target` converts records to calls.
 //! - `cell` restricts an import to the keys of a cell.
 //! - `source` and `native` access the external cluster.
@@ -15,6 +16,7 @@ mod cell;
 mod error;
 mod merge;
 mod native;
+mod order;
 mod reader;
 mod source;
 mod supervisor;
@@ -23,18 +25,19 @@ mod target;
 pub use error::ImportError;
 
 use anyhow::{Context, Result};
+use order::{Peers, Progress, UNKNOWN_US};
 use parking_lot::Mutex;
 use source::Source;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     thread::JoinHandle,
     time::Instant,
 };
 use supervisor::Supervisor;
-use tollgate_config::import::{ImportConfig, ImportTarget, Position};
+use tollgate_config::import::{ImportConfig, Position};
 use tollgate_node::{
     calls::{
         CallError,
@@ -102,38 +105,11 @@ struct Import {
     dead_letters: AtomicU64,
     /// The problem of the last record in the wrong partition, until an operator resumes the import.
     misplacement: Mutex<Option<String>>,
-    /// The time before which all records have been applied, or [`UNKNOWN_US`].
-    clock_us: Arc<AtomicI64>,
-    /// The clocks of the imports that this one must not overtake.
-    predecessors: Vec<Arc<AtomicI64>>,
-}
-
-/// The clock of an import that has yet to read a record or reach the end of its topic.
-const UNKNOWN_US: i64 = 0;
-
-/// The time by which labels trail the events of their policy, which covers the latency of fetching those.
-const LABEL_MARGIN_MS: i64 = 1_000;
-
-/// Returns whether `import` waits for `other`. A label would otherwise fail because its event is unknown.
-fn waits_for(import: &ImportConfig, other: &ImportConfig) -> bool {
-    match (import.target(), other.target()) {
-        (ImportTarget::Labels(labeled), ImportTarget::Policy(policy)) => labeled == policy,
-        (ImportTarget::Labels(_), ImportTarget::Procedure(_)) => true,
-        _ => import.after.contains(&other.name),
-    }
+    progress: Arc<Progress>,
+    peers: Peers,
 }
 
 impl Import {
-    /// Returns the latest timestamp of the records that may be applied now.
-    fn limit_ms(&self, now_ms: i64) -> i64 {
-        let slowest_ms = self.predecessors.iter().map(|clock_us| clock_us.load(Relaxed) / 1000).min();
-        match (slowest_ms, self.config.target()) {
-            (Some(slowest_ms), ImportTarget::Labels(_)) => slowest_ms - LABEL_MARGIN_MS,
-            (Some(slowest_ms), _) if slowest_ms < now_ms - merge::BACKLOG_AGE_MS => slowest_ms,
-            _ => i64::MAX,
-        }
-    }
-
     /// Runs a call on the stored positions. It is allowed while writes are rejected, so that an operator can
     /// pause an import that has filled the memory.
     async fn call<C: SystemCall>(&self, call: C) -> Result<C::Answer, CallError> {
@@ -153,10 +129,8 @@ impl Import {
 
 impl Imports {
     pub fn new(configured: &[ImportConfig], router: &Arc<CallRouter>, schemas: &Arc<Schemas>) -> Imports {
-        let clocks =
-            Vec::from_iter(configured.iter().map(|config| (config, Arc::new(AtomicI64::new(UNKNOWN_US)))));
-        let import = |(config, clock_us): &(&ImportConfig, Arc<AtomicI64>)| {
-            let predecessors = clocks.iter().filter(|(other, _)| waits_for(config, other));
+        let all = Vec::from_iter(configured.iter().map(|config| (config, Arc::default())));
+        let import = |(config, progress): &(&ImportConfig, Arc<Progress>)| {
             let status = ImportStatus {
                 name: config.name.clone(),
                 topic: config.topic.clone(),
@@ -172,16 +146,12 @@ impl Imports {
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),
                 misplacement: Mutex::default(),
-                clock_us: clock_us.clone(),
-                predecessors: predecessors.map(|(_, clock_us)| clock_us.clone()).collect(),
+                progress: progress.clone(),
+                peers: Peers::new(config, &all),
             })
         };
 
-        Imports {
-            all: clocks.iter().map(import).collect(),
-            router: router.clone(),
-            running: Mutex::default(),
-        }
+        Imports { all: all.iter().map(import).collect(), router: router.clone(), running: Mutex::default() }
     }
 
     /// Starts the imports. Call this when the node has become the leader.
@@ -254,7 +224,7 @@ impl Imports {
         let update =
             ImportUpdate { topic: Some(topic.identity), offsets: offsets.clone(), ..import.update() };
         import.call(update).await?;
-        import.clock_us.store(UNKNOWN_US, Relaxed);
+        import.progress.clock_us.store(UNKNOWN_US, Relaxed);
         Ok(offsets)
     }
 

@@ -28,7 +28,7 @@ struct Partition<R> {
     /// The next record.
     head: Option<R>,
     is_at_end: bool,
-    /// The timestamp of the last record that was polled.
+    /// The timestamp of the last record that was polled, or the time at which the end was. It is 0 at first.
     timestamp_ms: i64,
     /// The time at which the partition was first found without a record or its end.
     pending_since_ms: Option<i64>,
@@ -80,7 +80,7 @@ impl<R> Merge<R> {
         {
             self.heads.pop();
             let record = self.partitions[index].head.take().expect("the partition has a head");
-            let has_space = accept(record, timestamp_ms);
+            let has_space = accept(record, if timestamp_ms == 0 { now_ms } else { timestamp_ms });
 
             self.refill(index, now_ms, &mut poll)?;
             if !has_space || self.partitions[index].blocks(now_ms) {
@@ -101,8 +101,10 @@ impl<R> Merge<R> {
         while partition.head.is_none() {
             match poll(index)? {
                 Polled::Record { record, timestamp_ms } => {
-                    // A record from the future would hold up its partition while any other has records.
-                    let timestamp_ms = timestamp_ms.min(now_ms);
+                    // A record from the future would hold up its partition while any other has a backlog.
+                    let is_future = timestamp_ms > now_ms + BACKLOG_AGE_MS;
+                    let timestamp_ms =
+                        if is_future { partition.timestamp_ms } else { timestamp_ms.min(now_ms) };
                     *partition = Partition {
                         head: Some(record),
                         is_at_end: false,
@@ -113,6 +115,7 @@ impl<R> Merge<R> {
                 }
                 Polled::End => {
                     partition.is_at_end = true;
+                    partition.timestamp_ms = now_ms;
                     partition.pending_since_ms = None;
                 }
                 Polled::Pending if partition.is_at_end => break,
@@ -197,6 +200,15 @@ mod tests {
         let mut queues =
             [VecDeque::from([Some(NOW_MS - 9)]), VecDeque::from([Some(NOW_MS - 8), Some(i64::MAX)])];
         assert_eq!(drain(&mut Merge::new(2), &mut queues, NOW_MS), [NOW_MS - 9, NOW_MS - 8, i64::MAX]);
+    }
+
+    #[test]
+    fn future_timestamp_does_not_hold_up_its_partition() {
+        let mut queues = [
+            VecDeque::from([Some(1), Some(i64::MAX), Some(3), None]),
+            VecDeque::from([Some(2), Some(4), None]),
+        ];
+        assert_eq!(drain(&mut Merge::new(2), &mut queues, NOW_MS), [1, i64::MAX, 2, 3, 4]);
     }
 
     #[test]

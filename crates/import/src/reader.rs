@@ -92,6 +92,7 @@ impl Reader {
         let queues = self.assign(&consumer)?;
         let mut merge = Merge::new(queues.len());
         let mut idle_due = clock::now();
+        *self.import.progress.reader.lock() = Some(thread::current());
 
         while !should_stop.load(Relaxed) {
             // The supervisor reports connection errors. A record here would bypass the merge.
@@ -103,7 +104,7 @@ impl Reader {
             let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
             let batches = self.collect(&mut merge, now_ms, poll)?;
             self.apply(&batches)?;
-            self.import.clock_us.store(merge.clock_ms(now_ms) * 1000, Relaxed);
+            self.publish_clock(merge.clock_ms(now_ms), now_ms);
 
             if clock::now() >= idle_due {
                 let finished = partitions.iter().enumerate().filter(|(index, _)| merge.is_at_end(*index));
@@ -116,6 +117,15 @@ impl Reader {
         }
 
         Ok(())
+    }
+
+    fn publish_clock(&self, clock_ms: i64, now_ms: i64) {
+        let previous_us = self.import.progress.clock_us.swap(clock_ms * 1000, Relaxed);
+
+        // The clock of an idle import always moves, so two of them would wake each other forever.
+        if previous_us != clock_ms * 1000 && clock_ms < now_ms {
+            self.import.peers.wake();
+        }
     }
 
     /// Starts fetching, and returns a queue for each partition that unparks this thread when it fills.
@@ -177,7 +187,7 @@ impl Reader {
         let mut batch = Vec::new();
         let mut bytes = 0;
 
-        merge.drain((now_ms, self.import.limit_ms(now_ms)), poll, |message, timestamp_ms| {
+        merge.drain((now_ms, self.import.peers.limit_ms(now_ms)), poll, |message, timestamp_ms| {
             bytes += message.key_len() + message.payload_len();
             batch.push((message, timestamp_ms));
             if batch.len() >= self.batch_records_max || bytes >= BATCH_BYTES_MAX {

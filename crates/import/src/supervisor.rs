@@ -2,7 +2,8 @@
 //! reader, and publishes the progress.
 
 use crate::{
-    Import, ImportError, UNKNOWN_US,
+    Import, ImportError,
+    order::UNKNOWN_US,
     reader::{BATCH_RECORDS_MAX, Reader},
     source::{Source, Topic},
 };
@@ -38,6 +39,8 @@ pub(crate) struct Supervisor {
     /// The error of the last reader, which is reported until another has made progress.
     reader_error: Option<String>,
     stored_clock_us: Option<i64>,
+    /// The position at which the first run starts.
+    start: Position,
     /// The last known end of each partition.
     ends: Vec<PartitionOffset>,
 }
@@ -53,9 +56,10 @@ struct ReaderThread {
 impl Supervisor {
     pub(crate) fn new(import: Arc<Import>, stop: Arc<StopSignal>) -> Supervisor {
         import.status.lock().state = ImportState::Starting;
-        import.clock_us.store(UNKNOWN_US, Relaxed);
+        import.progress.clock_us.store(UNKNOWN_US, Relaxed);
 
         Supervisor {
+            start: import.config.start,
             import,
             stop,
             reader: None,
@@ -106,7 +110,14 @@ impl Supervisor {
     fn tick(&mut self, runtime: &Runtime, source: &Source, stored: &StoredImport) {
         self.fatal.take_if(|(epoch, _)| *epoch != stored.epoch);
 
+        let started_us = clock::wall_us();
         let outcome = self.reconcile(runtime, source, stored);
+
+        // The first records of a new topic arrive before the import finds it.
+        if matches!(outcome, Err(ImportError::NoTopic(_))) && self.start == Position::Latest {
+            self.start = Position::Time(started_us);
+        }
+
         if let Err(error) = &outcome {
             // The reader must not continue on a topic whose identity cannot be confirmed.
             let _ = self.stop_reader();
@@ -125,10 +136,19 @@ impl Supervisor {
             (None, Some(error)) => (ImportState::Waiting, Some(error)),
             (None, None) => {
                 let misplacement = self.import.misplacement.lock().clone();
-                (ImportState::Running, misplacement.or(monitoring.err().map(|error| error.to_string())))
+                let problem = self.stalled_peer().or(misplacement);
+                (ImportState::Running, problem.or(monitoring.err().map(|error| error.to_string())))
             }
         };
         self.set_state(state, error);
+    }
+
+    /// Describes the import that holds back this one's records, if it is not running.
+    fn stalled_peer(&self) -> Option<String> {
+        let has_lag = self.import.status.lock().lag_records.is_some_and(|lag| lag > 0);
+        let next_ms = self.import.progress.clock_us.load(Relaxed) / 1000;
+        let peer = self.import.peers.stalled(next_ms, clock::wall_us() / 1000).filter(|_| has_lag)?;
+        Some(format!("its records wait for the import {peer}, which is not running"))
     }
 
     /// Ensures that a reader runs for the current epoch and all partitions, unless the import is paused.
@@ -197,7 +217,7 @@ impl Supervisor {
         // A partition that was added later is new as a whole. If retention has already deleted some of it,
         // the reader reports that.
         let offsets = match stored.topic {
-            None => source.offsets(added, self.import.config.start)?,
+            None => source.offsets(added, self.start)?,
             Some(_) => added.iter().map(|&partition| PartitionOffset { partition, next_offset: 0 }).collect(),
         };
         if stored.topic.is_none() {
@@ -245,7 +265,7 @@ impl Supervisor {
             return Ok(());
         }
 
-        let clock_us = self.import.clock_us.load(Relaxed);
+        let clock_us = self.import.progress.clock_us.load(Relaxed);
         let has_moved =
             self.stored_clock_us.is_none_or(|stored_us| stored_us.abs_diff(clock_us) >= CLOCK_STEP_US);
         if clock_us != UNKNOWN_US && has_moved {
@@ -279,7 +299,7 @@ impl Supervisor {
         let lag_records = partitions.iter().map(ImportPartitionStatus::lag_records).sum::<Option<u64>>();
 
         // Without a reader, the ends may be outdated, so only the clock shows how long the import has stood.
-        let clock_us = self.import.clock_us.load(Relaxed);
+        let clock_us = self.import.progress.clock_us.load(Relaxed);
         let age_seconds = (clock::wall_us() - clock_us).max(0) as u64 / 1_000_000;
 
         let mut status = self.import.status.lock();
@@ -306,6 +326,7 @@ impl Supervisor {
             ImportState::Starting | ImportState::Paused => {}
         }
 
+        self.import.progress.is_running.store(state == ImportState::Running, Relaxed);
         status.state = state;
         status.error = error;
     }

@@ -1,0 +1,105 @@
+//! Keeps related imports in timestamp order, so that the events of a backlog see the reference data and
+//! labels of their own time.
+//!
+//! Each import publishes a clock, and applies only the records that are at most a given *lead* ahead of the
+//! clocks of its peers. The leads along any cycle of imports have a positive sum, so they cannot deadlock.
+//! That sum is also the least progress per turn, which bounds the number of commits that a backlog takes.
+
+use crate::merge::BACKLOG_AGE_MS;
+use parking_lot::Mutex;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+    thread::Thread,
+};
+use tollgate_config::import::{ImportConfig, ImportTarget};
+
+/// The clock of an import that has yet to read a record or reach the end of its topic.
+pub(crate) const UNKNOWN_US: i64 = 0;
+
+/// The time by which labels trail the events of their policy, which covers the latency of fetching those.
+const LABEL_MARGIN_MS: i64 = 1_000;
+
+/// The time by which two imports that wait for each other may differ from timestamp order.
+const SLACK_MS: i64 = 1_000;
+
+/// The state of an import that its peers observe.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The time before which all records have been applied, or [`UNKNOWN_US`].
+    pub(crate) clock_us: AtomicI64,
+    pub(crate) is_running: AtomicBool,
+    /// The thread to wake when a peer has advanced.
+    pub(crate) reader: Mutex<Option<Thread>>,
+}
+
+/// Another import that an import must not overtake.
+struct Peer {
+    name: String,
+    progress: Arc<Progress>,
+    lead_ms: i64,
+}
+
+/// The imports that one import waits for.
+pub(crate) struct Peers(Vec<Peer>);
+
+/// Returns how far `import` may be ahead of `other`, or `None` if it does not wait for it.
+fn lead_ms(import: &ImportConfig, other: &ImportConfig) -> Option<i64> {
+    let is_after = import.after.contains(&other.name);
+    match (import.target(), other.target()) {
+        // A label would otherwise fail because its event is unknown.
+        (ImportTarget::Labels(labeled), ImportTarget::Policy(policy)) if labeled == policy => {
+            Some(-LABEL_MARGIN_MS)
+        }
+        (ImportTarget::Labels(_), ImportTarget::Procedure(_)) => Some(-LABEL_MARGIN_MS),
+        (_, ImportTarget::Labels(_)) if is_after => Some(LABEL_MARGIN_MS + SLACK_MS),
+        _ if is_after => Some(0),
+        _ => other.after.contains(&import.name).then_some(SLACK_MS),
+    }
+}
+
+impl Peer {
+    /// Returns the latest timestamp that this peer allows. Only labels wait for a peer that has no backlog,
+    /// because waiting would delay every decision.
+    fn limit_ms(&self, now_ms: i64) -> i64 {
+        let clock_ms = self.progress.clock_us.load(Relaxed) / 1000;
+        let has_backlog = clock_ms < now_ms - BACKLOG_AGE_MS;
+        if has_backlog || self.lead_ms < 0 { clock_ms + self.lead_ms } else { i64::MAX }
+    }
+}
+
+impl Peers {
+    pub(crate) fn new(import: &ImportConfig, all: &[(&ImportConfig, Arc<Progress>)]) -> Peers {
+        let peer = |(other, progress): &(&ImportConfig, Arc<Progress>)| {
+            Some(Peer {
+                lead_ms: lead_ms(import, other)?,
+                name: other.name.clone(),
+                progress: progress.clone(),
+            })
+        };
+        Peers(all.iter().filter_map(peer).collect())
+    }
+
+    /// Returns the latest timestamp of the records that may be applied now.
+    pub(crate) fn limit_ms(&self, now_ms: i64) -> i64 {
+        self.0.iter().map(|peer| peer.limit_ms(now_ms)).min().unwrap_or(i64::MAX)
+    }
+
+    /// Returns a peer that is not running, and holds back a record with the timestamp `next_ms`.
+    pub(crate) fn stalled(&self, next_ms: i64, now_ms: i64) -> Option<&str> {
+        let is_stalled =
+            |peer: &&Peer| !peer.progress.is_running.load(Relaxed) && peer.limit_ms(now_ms) < next_ms;
+        self.0.iter().find(is_stalled).map(|peer| peer.name.as_str())
+    }
+
+    /// Lets the peers check whether they can continue.
+    pub(crate) fn wake(&self) {
+        for peer in &self.0 {
+            if let Some(reader) = &*peer.progress.reader.lock() {
+                reader.unpark();
+            }
+        }
+    }
+}
