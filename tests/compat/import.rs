@@ -161,6 +161,29 @@ fn import_follows_changes_to_its_topic_and_never_skips_silently() {
 }
 
 #[test]
+fn open_transaction_counts_as_a_backlog() {
+    let broker = KafkaBroker::start();
+    broker.create_topic("log", 1, &[]);
+    let dynamic_sections = import::section("log", broker.address, "table = 'log'\nformat = 'csv'");
+    let server = Server::with(&Settings { dynamic_sections, ..Settings::default() });
+    server.volt_sql("CREATE TABLE log (number INTEGER)");
+
+    let transactional = Source::connect(broker.address, &[("transactional.id", "test")]);
+    transactional.0.init_transactions(wait::TIMEOUT).unwrap();
+    transactional.0.begin_transaction().unwrap();
+    transactional.produce("log", 0, [1]);
+    Source::connect(broker.address, &[]).produce("log", 0, [2]);
+
+    // Other imports wait for the clock that this lag is computed from.
+    wait_for(&server, "log", |status| status["lag_seconds"].as_i64() >= Some(4));
+    assert_eq!(numbers(&server, "SELECT COUNT(*) FROM log"), [0]);
+
+    transactional.0.commit_transaction(wait::TIMEOUT).unwrap();
+    wait_for_offsets(&server, "log", 3);
+    wait_for(&server, "log", |status| status["lag_seconds"] == 0);
+}
+
+#[test]
 fn compacted_topic_fills_a_table() {
     let broker = KafkaBroker::start();
     let compaction =

@@ -25,6 +25,29 @@ impl<T> Drop for Owned<T> {
     }
 }
 
+/// Returns the end of a partition as of its last fetch, including the records of open transactions.
+pub(crate) fn high_watermark<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    partition: i32,
+) -> Option<i64> {
+    let name = CString::new(topic).ok()?;
+    let mut low = 0;
+    let mut high = 0;
+
+    // SAFETY: `client` keeps its handle valid, and the call retains none of the pointers.
+    let code = unsafe {
+        native::rd_kafka_get_watermark_offsets(
+            client.native_ptr(),
+            name.as_ptr(),
+            partition,
+            &raw mut low,
+            &raw mut high,
+        )
+    };
+    (Code::from(code) == Code::NoError).then_some(high)
+}
+
 /// Returns the ID and the partition count of a topic. The ID is all zeros if the brokers assign none.
 pub(crate) fn describe<C: ClientContext>(
     client: &Client<C>,

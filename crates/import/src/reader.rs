@@ -65,6 +65,9 @@ pub(crate) struct Reader {
     batch_records_max: usize,
     /// The next offset of each partition, as of the last submitted batch.
     offsets: BTreeMap<i32, i64>,
+    /// For each partition and offset at which an open transaction hides further records, the time in
+    /// milliseconds before which none of them had arrived.
+    open_transactions: BTreeMap<(i32, i64), i64>,
 }
 
 impl Reader {
@@ -80,6 +83,7 @@ impl Reader {
             import,
             epoch: stored.epoch,
             batches: 0,
+            open_transactions: BTreeMap::new(),
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -104,13 +108,17 @@ impl Reader {
             let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
             let batches = self.collect(&mut merge, now_ms, poll)?;
             self.apply(&batches)?;
-            self.publish_clock(merge.clock_ms(now_ms), now_ms);
 
             if clock::now() >= idle_due {
                 let finished = partitions.iter().enumerate().filter(|(index, _)| merge.is_at_end(*index));
-                self.skip_markers(&consumer, finished.map(|(_, partition)| *partition))?;
+                let finished = Vec::from_iter(finished.map(|(_, partition)| *partition));
+                self.skip_markers(&consumer, &finished)?;
+                self.find_open_transactions(&consumer, &finished, now_ms);
                 idle_due = clock::now() + IDLE_INTERVAL;
             }
+
+            let clock_ms = self.open_transactions.values().copied().fold(merge.clock_ms(now_ms), i64::min);
+            self.publish_clock(clock_ms, now_ms);
             if batches.is_empty() {
                 thread::park_timeout(IDLE_INTERVAL);
             }
@@ -324,15 +332,24 @@ impl Reader {
         batch
     }
 
+    /// Notes which of the `finished` partitions end only because a producer has yet to commit or abort. The
+    /// clock must not pass the records behind its transaction.
+    fn find_open_transactions(&mut self, consumer: &BaseConsumer<Errors>, finished: &[i32], now_ms: i64) {
+        let previous_check_ms = now_ms - 2 * IDLE_INTERVAL.as_millis() as i64;
+        let open = finished.iter().filter_map(|&partition| {
+            let offset = self.offsets[&partition];
+            let end = native::high_watermark(consumer.client(), &self.import.config.topic, partition)?;
+            let since_ms = self.open_transactions.get(&(partition, offset)).copied();
+            (end > offset).then_some(((partition, offset), since_ms.unwrap_or(previous_check_ms)))
+        });
+        self.open_transactions = open.collect();
+    }
+
     /// Moves the `finished` partitions past their trailing transaction markers and aborted records. Their lag
     /// would otherwise never reach zero, and retention could delete the stored offset.
-    fn skip_markers(
-        &mut self,
-        consumer: &BaseConsumer<Errors>,
-        finished: impl Iterator<Item = i32>,
-    ) -> Result<(), ImportError> {
+    fn skip_markers(&mut self, consumer: &BaseConsumer<Errors>, finished: &[i32]) -> Result<(), ImportError> {
         let positions = consumer.position().map_err(ImportError::kafka("read the position"))?;
-        let moved = finished.filter_map(|partition| {
+        let moved = finished.iter().filter_map(|&partition| {
             let position =
                 positions.find_partition(&self.import.config.topic, partition)?.offset().to_raw()?;
             (position > self.offsets[&partition]).then_some((partition, position))
