@@ -201,7 +201,8 @@ fn imported_table_needs_the_cell_key_in_its_primary_key() {
     let server = &cells.servers[0];
     let create = |key: &str| {
         let columns = "id BIGINT NOT NULL, tenant VARCHAR(9) NOT NULL";
-        server.volt_sql(&format!("CREATE TABLE devices ({columns}, PRIMARY KEY ({key}))"));
+        let partitioning = "PARTITION TABLE devices ON COLUMN id";
+        server.volt_sql(&format!("CREATE TABLE devices ({columns}, PRIMARY KEY ({key})); {partitioning}"));
     };
 
     create("id");

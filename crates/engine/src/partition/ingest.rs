@@ -135,8 +135,8 @@ fn write_dead_letters(
     log: (i64, i32),
     letters: &[DeadLetter<'_>],
 ) -> Result<(), Abort> {
-    // Retention would delete a dead letter at once if it kept the timestamp of an old record, and would stop at
-    // one with a timestamp in the future.
+    // Retention would delete a dead letter at once if it kept the timestamp of an old record, and would stop
+    // at one with a timestamp in the future.
     let timestamp_ms = tx.now_us() / 1000;
 
     let mut writer = BatchWriter::new();
