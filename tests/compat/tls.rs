@@ -90,6 +90,9 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
     let query = "SELECT current_user, COUNT(*) FROM stations";
     let certified = format!("{verified}&sslcert={}&sslkey={}", certificate.display(), key.display());
     assert_eq!(printed(&run("admin", verified, "DELETE FROM stations"), true), "DELETE 0\n");
+
+    // The follower checks logins against its own replica, which may not have the new user yet.
+    wait::until_true(|| run("gate-7", &certified, query).status.success()).expect("the user is replicated");
     assert_eq!(printed(&run("gate-7", &certified, query), true), "gate-7|0\n");
     assert!(printed(&run("gate-7", verified, query), false).contains("password"));
     assert!(printed(&run("admin", "sslmode=disable", query), false).contains("this node requires TLS"));

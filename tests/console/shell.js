@@ -142,7 +142,7 @@ const checks = {
 
     await support.tabTo(page, page.getByRole("img", { name: "Volume" }));
     for (const key of ["Home", "ArrowRight"]) await page.keyboard.press(key);
-    await page.getByText(/Tue,? 6 Jan, 02:00Allowed20Declined2Rate–Deployed/).waitFor();
+    await page.getByText(/6 Jan 2026, 02:00Allowed20Declined2Rate–Deployed/).waitFor();
     await support.saveScreenshot(page, "chart");
     const box = await page.locator(".u-over").boundingBox();
     await page.mouse.move(box.x + 0.3 * box.width, box.y + 50);
