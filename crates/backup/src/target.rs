@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tollgate_config::{S3Config, StorageLocation};
-use tollgate_disk::{DirectoryLock, RealDisk};
+use tollgate_disk::{FileLock, RealDisk};
 
 /// Opens a target for restoring.
 pub fn open_for_read(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
@@ -67,7 +67,7 @@ pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 pub struct Directory {
     path: PathBuf,
     /// The lock that excludes other writers, or `None` if opened for reading.
-    _lock: Option<DirectoryLock>,
+    _lock: Option<FileLock>,
 }
 
 impl Directory {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use data_file::{DataFile, data_file_name, parse_data_file_name};
-pub use real::{DirectoryLock, RealDisk};
+pub use real::{FileLock, RealDisk};
 
 /// A directory tree with explicit durability: only synced changes are guaranteed to survive a power loss.
 ///

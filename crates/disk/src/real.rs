@@ -1,6 +1,6 @@
 //! The [`Disk`] implementation backed by the operating system's file system.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -18,9 +18,35 @@ pub struct RealDisk;
 
 struct RealFile(File);
 
-/// An exclusive lock on a data directory. It is released on drop or when the process exits for any reason.
+/// An advisory lock on a file or directory. It is released on drop or when the process exits for any reason.
 #[derive(Debug)]
-pub struct DirectoryLock(#[allow(dead_code, reason = "held for its lock")] File);
+pub struct FileLock(File);
+
+#[allow(clippy::disallowed_methods, reason = "the lock is released explicitly on drop")]
+impl FileLock {
+    /// Takes an exclusive lock without waiting.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `WouldBlock` if the file is already locked.
+    pub fn exclusive(file: File) -> io::Result<FileLock> {
+        file.try_lock()?;
+        Ok(FileLock(file))
+    }
+
+    /// Takes a shared lock, waiting for any exclusive one.
+    pub fn shared(file: File) -> io::Result<FileLock> {
+        file.lock_shared()?;
+        Ok(FileLock(file))
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child process has a copy of it between `fork` and `exec`.
+        let _ = self.0.unlock();
+    }
+}
 
 impl RealDisk {
     /// Locks a directory, creating it if necessary.
@@ -28,15 +54,11 @@ impl RealDisk {
     /// # Errors
     ///
     /// Fails with `WouldBlock` if another process holds the lock.
-    pub fn lock(directory: &Path) -> io::Result<DirectoryLock> {
+    pub fn lock(directory: &Path) -> io::Result<FileLock> {
         Self.create_dir(directory)?;
         let file =
             OpenOptions::new().write(true).create(true).truncate(false).open(directory.join("LOCK"))?;
-        match file.try_lock() {
-            Ok(()) => Ok(DirectoryLock(file)),
-            Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(TryLockError::Error(error)) => Err(error),
-        }
+        FileLock::exclusive(file)
     }
 }
 
@@ -164,6 +186,16 @@ mod tests {
 
         drop(lock);
         RealDisk::lock(&path).unwrap();
+    }
+
+    #[test]
+    fn lock_is_released_while_a_copy_of_its_descriptor_is_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = RealDisk::lock(directory.path()).unwrap();
+        let _inherited = lock.0.try_clone().unwrap();
+
+        drop(lock);
+        RealDisk::lock(directory.path()).unwrap();
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, File},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
@@ -11,6 +11,7 @@ use std::{
 };
 use tollgate_cluster::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
 use tollgate_config::Config;
+use tollgate_disk::FileLock;
 use tollgate_registry::Registry;
 use tollgate_sys::clock;
 
@@ -206,8 +207,7 @@ pub struct DataDirectory {
     is_new: bool,
     pub cluster_start_ms: i64,
     pub member: Option<MemberIdentity>,
-    // The lock lasts as long as the file is open.
-    _lock: File,
+    _lock: FileLock,
 }
 
 /// Marks a directory that is waiting for its first start. An empty directory without this marker may be an
@@ -364,15 +364,14 @@ fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-fn lock(directory: &Path) -> Result<File> {
+fn lock(directory: &Path) -> Result<FileLock> {
     let path = directory.join("lock");
     let lock = File::create(&path).with_context(|| format!("{}", path.display()))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => {
+    match FileLock::exclusive(lock) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             bail!("{} is in use by another server: stop it, or choose another data_dir", directory.display())
         }
-        Err(TryLockError::Error(error)) => Err(error).context("cannot lock the data directory"),
+        locked => locked.context("cannot lock the data directory"),
     }
 }
 

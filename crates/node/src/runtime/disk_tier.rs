@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{File, TryLockError},
+    fs::File,
     io,
     path::{Path, PathBuf},
     sync::{
@@ -21,7 +21,7 @@ use std::{
     },
 };
 use tollgate_cluster::snapshot;
-use tollgate_disk::{DataFile, WriteThrottle, parse_data_file_name};
+use tollgate_disk::{DataFile, FileLock, WriteThrottle, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
 use tollgate_lsm::{DataFiles, Engine, Lease, Purge, Sizes, Space, TEMPORARY, Tree};
 use tollgate_rules::{CompiledCatalog, tiering::tiered_tables};
@@ -86,10 +86,8 @@ pub struct DiskTierStats {
 }
 
 /// Prevents the removal of data files from a snapshot directory until the result is dropped.
-pub fn pin_files(directory: &Path) -> io::Result<File> {
-    let lock = File::open(directory)?;
-    lock.lock_shared()?;
-    Ok(lock)
+pub fn pin_files(directory: &Path) -> io::Result<FileLock> {
+    FileLock::shared(File::open(directory)?)
 }
 
 impl DiskTier {
@@ -319,7 +317,9 @@ impl DiskTier {
 
         // A pin that begins after this check finds only the snapshots in `names`.
         let is_pinned = match File::open(directory) {
-            Ok(lock) => matches!(lock.try_lock(), Err(TryLockError::WouldBlock)),
+            Ok(file) => {
+                FileLock::exclusive(file).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+            }
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         };
         for name in names {

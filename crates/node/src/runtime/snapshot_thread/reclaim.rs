@@ -226,8 +226,9 @@ impl Snapshots {
         );
         self.drop_previous_snapshots([id]);
 
-        let lock = fs::File::open(&tier.files.directory)?;
-        lock.try_lock().context("a backup is reading the data files")?;
+        let directory = fs::File::open(&tier.files.directory)?;
+        let _lock =
+            tollgate_disk::FileLock::exclusive(directory).context("a backup is reading the data files")?;
         tracing::warn!(partition = id, "discarding outdated data files to make space for the leader's");
 
         let board = self.source.board.clone();
