@@ -120,10 +120,7 @@ fn snapshot_of_another_version_is_not_skipped_as_corrupt() {
     );
 
     let error = snapshot::open_latest(&disk, directory, 2, u64::MAX).map(drop).unwrap_err();
-    assert!(
-        error.to_string().contains("unsupported format version 1 (this build uses version 14)"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("unsupported format version 1 (this build uses version "), "{error}");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use rdkafka::{
     producer::BaseRecord,
 };
 use serde_json::{Value as Json, json};
+use std::ops::Range;
 use tollgate_schema::timestamp::iso;
 use tollgate_sys::clock;
 
@@ -111,14 +112,11 @@ fn backlog_is_decided_in_time_order_and_does_not_expire_early() {
     let error = wait_for_state(&setup.server, "pays", "waiting");
     assert!(error.contains("unknown policy shop.pay"), "{error}");
 
-    // A table that expires by the server's clock shows that expiry has run.
     run_cli(&setup.server, &["import", "pause", "pays"]);
     setup.deploy(POLICY);
-    setup.server.volt_sql("CREATE TABLE probe (at TIMESTAMP NOT NULL) USING TTL 1 SECONDS ON COLUMN at");
     let old = iso((start_ms - 3 * HOUR_MS) * 1000);
     setup.server.volt_sql(&format!("INSERT INTO pays (id, card, shop, at) VALUES (-1, 0, 9, '{old}')"));
-    setup.server.volt_sql("INSERT INTO probe VALUES (NOW)");
-    wait::until_true(|| setup.rows("SELECT * FROM probe").is_empty()).expect("the probe expires");
+    setup.await_expiry();
     assert_eq!(setup.rows("SELECT id FROM pays"), ["-1"]);
 
     run_cli(&setup.server, &["import", "resume", "pays"]);
@@ -187,6 +185,7 @@ fn events_see_earlier_reference_data_and_labels_wait_for_events() {
 
     let [letter] = &dead_letters(&setup.server, "labels")[..] else { panic!("expected one dead letter") };
     assert!(letter["tollgate.error"].contains("no event has the ID 77"), "{letter:?}");
+    assert!(!letter["tollgate.error"].contains("VOLTDB"), "{letter:?}");
 }
 
 #[test]
@@ -194,7 +193,7 @@ fn backlog_sees_the_lists_and_labels_of_its_own_time() {
     const COUNT: i64 = 120;
 
     let mut setup = Setup::new(&[
-        ("pays", "policy = 'shop.pay'\nafter = ['blocked', 'labels']"),
+        ("pays", "policy = 'shop.pay'\nafter = ['blocked']"),
         ("blocked", "list = 'blocked'"),
         ("labels", "labels = 'shop.pay'"),
     ]);
@@ -225,6 +224,138 @@ fn backlog_sees_the_lists_and_labels_of_its_own_time() {
     wait_for_offsets(&setup.server, "pays", COUNT);
     let expected = ["PASS", "LISTED", "PASS", "TAGGED"].repeat(COUNT as usize / 4);
     assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), expected);
+}
+
+/// Rules whose results last for a time. The shop selects the rule that a payment triggers.
+const LASTING: &str = r#"
+    policy = "pay"
+    event = { table = "pays", time = "at", id = "id", label = "label", time_mode = "event" }
+    entities = { buyer = "card" }
+    lists = { blocked = "card" }
+    tags = { watched = { of = "buyer", lasts = "25m" }, idle = { of = "buyer", lasts = "12m" } }
+    penalties = { heat = { of = "buyer", lasts = "40m", decays = true, most = 100 } }
+    otherwise = { action = "PASS" }
+    rule = [
+        { name = "watched", when = "buyer.watched", action = "WATCHED" },
+        { name = "listed", when = "card in lists.blocked", action = "LISTED" },
+        { name = "hot", when = "buyer.heat > 60", action = "HOT" },
+        { name = "idle", when = "buyer.idle", action = "IDLE" },
+        { name = "watch", when = "shop == 1", tag = ["watched"] },
+        { name = "list", when = "shop == 2", list = { blocked = "15m" } },
+        { name = "heat", when = "shop == 3", give = { heat = 100 } },
+        { name = "left", after = "15m", when = "shop == 4 && buyer.pays.since(at).size() == 1", tag = ["idle"] },
+    ]"#;
+
+/// The actions of five payments at intervals of ten minutes, of which the first is in the shop at this index.
+const LASTING_ACTIONS: [&str; 5] = [
+    "PASS PASS PASS PASS PASS",
+    "PASS WATCHED WATCHED PASS PASS",
+    "PASS LISTED PASS PASS PASS",
+    "PASS HOT PASS PASS PASS",
+    "PASS PASS IDLE PASS PASS",
+];
+
+impl Setup {
+    /// Sends the payments of [`LASTING_ACTIONS`] in `rounds`, for the cards below `cards`.
+    fn send_rounds(&self, start_ms: i64, rounds: Range<i64>, cards: i64, is_stamped_now: bool) {
+        for (round, card) in rounds.flat_map(|round| (0..cards).map(move |card| (round, card))) {
+            let at_ms = start_ms + round * HOUR_MS / 6 + card;
+            let event = payment(card * 5 + round, card, if round == 0 { card } else { 0 }, at_ms);
+            self.send("pays", (card % 3) as i32, if is_stamped_now { now_ms() } else { at_ms }, ("", event));
+        }
+        self.source.flush();
+    }
+
+    #[track_caller]
+    fn assert_lasting_actions(&self, cards: i64) {
+        wait_for_offsets(&self.server, "pays", cards * 5);
+        let actions = self.rows("SELECT action FROM pays ORDER BY id");
+        let actions = Vec::from_iter(actions.chunks(5).map(|actions| actions.join(" ")));
+        assert_eq!(actions, LASTING_ACTIONS[..cards as usize]);
+
+        // The command fails if a replay decides differently.
+        run_cli(&self.server, &["rules", "verify", "shop"]);
+    }
+
+    /// Waits until expiry has removed the rows that are due by the server's clock.
+    fn await_expiry(&self) {
+        self.server.volt_sql("CREATE TABLE probe (at TIMESTAMP NOT NULL) USING TTL 1 SECONDS ON COLUMN at");
+        self.server.volt_sql("INSERT INTO probe VALUES (NOW)");
+        wait::until_true(|| self.rows("SELECT * FROM probe").is_empty()).expect("the probe expires");
+    }
+}
+
+#[test]
+fn entries_and_delayed_rules_follow_the_time_of_a_backlog() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.send_rounds(now_ms() - HOUR_MS, 0..5, 5, false);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    setup.assert_lasting_actions(5);
+}
+
+#[test]
+fn entries_and_delayed_rules_wait_for_records_that_arrive_late() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(LASTING);
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+
+    // The import is at the end of its topic while, by the server's clock, the entries and the timer are due.
+    let start_ms = now_ms() - HOUR_MS;
+    setup.send_rounds(start_ms, 0..1, 5, false);
+    wait_for_offsets(&setup.server, "pays", 5);
+    setup.await_expiry();
+
+    setup.send_rounds(start_ms, 1..5, 5, false);
+    setup.assert_lasting_actions(5);
+}
+
+#[test]
+fn entries_follow_the_time_of_old_events_in_new_records() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.send_rounds(now_ms() - HOUR_MS, 0..5, 4, true);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    setup.assert_lasting_actions(4);
+}
+
+#[test]
+fn paused_import_holds_back_expiry_delayed_rules_and_schedules() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    run_cli(&setup.server, &["import", "pause", "pays"]);
+
+    let policy = LASTING.replace("after = \"15m\"", "after = \"1s\"") + "\nhttp.path = '/api/v1/pay'";
+    let levels = r#"
+        policy = "levels"
+        every = "1s"
+        entities = { buyer = { column = "card", row = "tags" } }
+        otherwise = { set = { "buyer.level" = 7 } }"#;
+    let files = json!({ "schema.sql": SCHEMA, "pay.toml": policy, "levels.toml": levels });
+    setup.server.post_ok("/api/v1/packs/shop", &json!({ "files": files }));
+    setup.server.volt_sql("INSERT INTO tags VALUES (1, 0)");
+
+    // The first payment is called directly. The second is in the topic, within the delay of the first.
+    let at_ms = now_ms();
+    run_cli(&setup.server, &["rules", "edit-list", "blocked", "2", "--for", "1s"]);
+    setup.server.post_ok("/api/v1/pay", &payment(1, 1, 4, at_ms));
+    setup.send("pays", 0, at_ms + 1, ("", payment(2, 1, 0, at_ms + 1)));
+    setup.send("pays", 0, at_ms + 2, ("", payment(3, 2, 0, at_ms + 2)));
+    setup.source.flush();
+
+    wait::until_true(|| now_ms() > at_ms + 6_000).expect("the records become a backlog");
+    assert_eq!(setup.rows("SELECT level FROM tags"), ["0"]);
+
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    wait::until_true(|| setup.rows("SELECT level FROM tags") == ["7"]).expect("the schedule runs");
+    assert_eq!(setup.rows("SELECT action FROM pays WHERE id = 3"), ["LISTED"]);
+
+    let is_tagged =
+        || run_cli(&setup.server, &["rules", "ledger", "show", "shop.idle", "1"]).contains("left");
+    wait::until_true(is_tagged).expect("the delayed rule sees the second payment");
 }
 
 #[test]

@@ -595,14 +595,15 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra day.
+    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra week,
+    /// for which a paused import can hold them on the server.
     fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
         const ROWS_MAX: usize = 1000;
 
         for table in [TollgateLists::ID, TollgateActiveLedgers::ID] {
             self.store.expire(
                 policy.sources.system_tables.table_id(table),
-                now_us - MICROS_PER_DAY,
+                now_us - 7 * MICROS_PER_DAY,
                 ROWS_MAX,
             );
         }
@@ -625,6 +626,7 @@ impl Sandbox {
                     reason: None,
                     author: None,
                     at,
+                    retained_until: until.map(|until_us| until_us.max(at)),
                 })?;
             }
             Change::Revocation(row) => {
@@ -639,10 +641,10 @@ impl Sandbox {
                     tables.table_id(TollgateActiveLedgers::ID),
                     entry.ledger(),
                     entry.holder(),
-                    at,
+                    ledgers::given_us(&entry),
                 );
 
-                let candidates = all.filter(|other| has_same_origin(other) && ledgers::is_active(other, at));
+                let candidates = all.filter(|other| has_same_origin(other) && other.revoked_at().is_none());
                 if let Some(id) = candidates.map(|other| id_of(other.id())).max_by_key(|id| id == entry.id())
                 {
                     ledgers::set_state(tx, &id, EntryState::Revoked, None, None)?;
@@ -652,7 +654,11 @@ impl Sandbox {
             // the replayed decision has already added it.
             Change::LedgerEntry(row) => {
                 let _ = tx.store_mut().insert(tables.table_id(TollgateLedgers::ID), row);
-                ledgers::copy_to_active(tx, TollgateLedgersRef::from(row).id())?;
+
+                // A revocation is a later change of its own.
+                let id = TollgateLedgersRef::from(row).id();
+                tx.tollgate_ledgers().update(id, |entry| entry.set_revoked_at(None))?;
+                ledgers::copy_to_active(tx, id)?;
             }
         }
 

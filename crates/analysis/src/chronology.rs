@@ -306,12 +306,14 @@ impl SharedHistory {
 
         snapshot.visit(snapshot.tables.table_id(TollgateLedgers::ID), true, progress, |row| {
             let entry = TollgateLedgersRef::from(row);
-            if self.writers.contain(entry.at(), entry.decision().map(id_of)) {
-                if let Some(at_us) = entry.revoked_at() {
-                    Change::Revocation(row).insert_into(&mut changes, at_us);
-                }
-            } else if entry.ledger().split('.').next() == Some(pack) {
+            let is_rewritten = self.writers.contain(entry.at(), entry.decision().map(id_of));
+            let is_copied = !is_rewritten && entry.ledger().split('.').next() == Some(pack);
+
+            if is_copied {
                 Change::LedgerEntry(row).insert_into(&mut changes, entry.at());
+            }
+            if let Some(at_us) = entry.revoked_at().filter(|_| is_rewritten || is_copied) {
+                Change::Revocation(row).insert_into(&mut changes, at_us);
             }
             Ok(())
         })?;

@@ -221,11 +221,12 @@ impl Sandbox {
                 let mark = self.store.mark();
                 self.restore_rows(policy, decision);
 
-                let stores = Stores::without_transaction(&self.store, &[], now_us);
+                let as_of_us = decision.backlog_us().unwrap_or(now_us);
+                let stores = Stores::without_transaction(&self.store, &[], as_of_us);
                 let mut inputs = StoreInputs::new(sources, stores, event);
                 inputs.hide_later_labels(labels);
                 let mut is_suppressed =
-                    suppression::mute_filter(&policy.event, sources, &self.store, event, now_us);
+                    suppression::mute_filter(&policy.event, sources, &self.store, event, as_of_us);
                 let is_muted = move |rule: &Rule| match demoted {
                     Some(demoted) => demoted.contains(&&*rule.name) || is_suppressed(rule),
                     None => decision.has_muted(&rule.name),
@@ -300,6 +301,7 @@ impl Sandbox {
             }
 
             if let Some(hits) = hits {
+                partitions.backlog_us = decided.decision.backlog_us();
                 side_effects::apply(policy, partitions, decided, hits)?;
             }
             Ok(())

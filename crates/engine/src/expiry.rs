@@ -125,8 +125,8 @@ struct TtlTable {
     /// Whether the table is replicated and had no expired rows at the last tick, so that locking all
     /// partitions would be pointless.
     is_idle: bool,
-    /// Whether policies store their events in the table.
-    has_events: bool,
+    /// Whether rules read the table as of an event's time, which trails the clock in an import's backlog.
+    waits_for_imports: bool,
     /// The event table, if this is one of its decision tables.
     events: Option<TableId>,
     /// The labels, if this table holds decisions.
@@ -336,7 +336,8 @@ impl TtlTable {
             is_global,
             is_replicated: catalog.is_replicated(table),
             is_idle: false,
-            has_events: table_of(DecisionTable::Decisions, table).is_some(),
+            waits_for_imports: table_of(DecisionTable::Decisions, table).is_some()
+                || matches!(def.name.as_str(), "TOLLGATE_LISTS" | "TOLLGATE_ACTIVE_LEDGERS"),
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),
@@ -435,7 +436,7 @@ impl TtlTable {
         let uncounted =
             if store.has_corrupt_file() { None } else { retention::uncounted_cutoff(store, self.table) };
         let uncounted = uncounted.unwrap_or(i64::MAX);
-        let import_us = if self.has_events { imports::slowest_clock_us(store) } else { None };
+        let import_us = if self.waits_for_imports { imports::slowest_clock_us(store) } else { None };
         let clock_us = import_us.map_or(now_us, |import_us| import_us.min(now_us));
         let cutoff = self.ttl.cutoff(clock_us).min(self.limit_us).min(uncounted);
         if cases::tracks_reviews(store.catalog().table(self.table)) {

@@ -52,6 +52,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_services::{
+    rules::import_clocks::ImportClocks,
     schema_registry::Schemas,
     status::imports::{ImportState, ImportStatus, ImportStatusSource},
 };
@@ -100,6 +101,7 @@ struct Import {
     config: ImportConfig,
     router: Arc<CallRouter>,
     schemas: Arc<Schemas>,
+    clocks: Arc<ImportClocks>,
     status: Mutex<ImportStatus>,
     records: AtomicU64,
     dead_letters: AtomicU64,
@@ -128,7 +130,12 @@ impl Import {
 }
 
 impl Imports {
-    pub fn new(configured: &[ImportConfig], router: &Arc<CallRouter>, schemas: &Arc<Schemas>) -> Imports {
+    pub fn new(
+        configured: &[ImportConfig],
+        router: &Arc<CallRouter>,
+        schemas: &Arc<Schemas>,
+        clocks: &Arc<ImportClocks>,
+    ) -> Imports {
         let all = Vec::from_iter(configured.iter().map(|config| (config, Arc::default())));
         let import = |(config, progress): &(&ImportConfig, Arc<Progress>)| {
             let status = ImportStatus {
@@ -142,6 +149,7 @@ impl Imports {
                 config: cell::configure(config, router.ring().cell()),
                 router: router.clone(),
                 schemas: schemas.clone(),
+                clocks: clocks.clone(),
                 status: Mutex::new(status),
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),

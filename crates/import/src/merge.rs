@@ -7,7 +7,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 /// The age from which a partition's last record suggests that a backlog follows it. Recent records are not
 /// ordered, because waiting for the other partitions would delay every decision.
-pub(crate) const BACKLOG_AGE_MS: i64 = 5_000;
+pub(crate) const BACKLOG_AGE_MS: i64 = tollgate_rules::runtime::backlog::BACKLOG_AGE_US / 1000;
 
 /// The longest wait for a partition that delivers neither a record nor its end, such as one without a leader.
 const WAIT_MS_MAX: i64 = 10_000;
@@ -56,6 +56,19 @@ impl<R> Merge<R> {
         Merge { partitions: (0..count).map(partition).collect(), heads: BinaryHeap::new() }
     }
 
+    /// Polls the partitions whose next record is unknown.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `poll`.
+    pub(crate) fn fetch<E>(
+        &mut self,
+        now_ms: i64,
+        mut poll: impl FnMut(usize) -> Result<Polled<R>, E>,
+    ) -> Result<(), E> {
+        (0..self.partitions.len()).try_for_each(|index| self.refill(index, now_ms, &mut poll))
+    }
+
     /// Passes the available records to `accept` with their timestamps, oldest first, while it returns true.
     /// Records after `until_ms` remain.
     ///
@@ -68,9 +81,7 @@ impl<R> Merge<R> {
         mut poll: impl FnMut(usize) -> Result<Polled<R>, E>,
         mut accept: impl FnMut(R, i64) -> bool,
     ) -> Result<(), E> {
-        for index in 0..self.partitions.len() {
-            self.refill(index, now_ms, &mut poll)?;
-        }
+        self.fetch(now_ms, &mut poll)?;
         if self.partitions.iter().any(|partition| partition.blocks(now_ms)) {
             return Ok(());
         }
@@ -132,6 +143,12 @@ impl<R> Merge<R> {
     /// Returns whether all records of a partition have been passed on, as of the last poll.
     pub(crate) fn is_at_end(&self, index: usize) -> bool {
         self.partitions[index].is_at_end
+    }
+
+    /// Returns whether a partition has delivered nothing for so long that the others continue without it.
+    pub(crate) fn has_straggler(&self, now_ms: i64) -> bool {
+        let mut pending = self.partitions.iter().filter_map(|partition| partition.pending_since_ms);
+        pending.any(|since_ms| now_ms - since_ms >= WAIT_MS_MAX)
     }
 
     /// Returns the time before which all records have been passed on, or 0 if it is unknown.

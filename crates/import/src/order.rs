@@ -25,6 +25,38 @@ const LABEL_MARGIN_MS: i64 = 1_000;
 /// The time by which two imports that wait for each other may differ from timestamp order.
 const SLACK_MS: i64 = 1_000;
 
+/// The age above which an event waits for the labels of its policy, even without `after`.
+const LABELED_AGE_MS: i64 = 60_000;
+
+/// The time for which a new reader expects such an import of labels to start too.
+const STARTUP_MS: i64 = 10_000;
+
+/// The amount by which a topic's timestamps trail the arrival of its records, as with a mirror or a replay.
+/// The end of such a topic does not mean that the import has reached the present.
+#[derive(Default)]
+pub(crate) struct Lateness {
+    /// The latest time that the import's clock has shown.
+    clock_ms: i64,
+    /// The timestamp of the last record and the time of its arrival, if the clock had already passed it.
+    last: Option<(i64, i64)>,
+}
+
+impl Lateness {
+    pub(crate) fn observe_clock(&mut self, clock_ms: i64) {
+        self.clock_ms = self.clock_ms.max(clock_ms);
+    }
+
+    pub(crate) fn observe_record(&mut self, timestamp_ms: i64, now_ms: i64) {
+        self.last = (timestamp_ms < self.clock_ms - BACKLOG_AGE_MS).then_some((timestamp_ms, now_ms));
+    }
+
+    /// Returns the expected age of the next record, or 0 if none has been late for `silence_ms`.
+    pub(crate) fn expected_ms(&self, now_ms: i64, silence_ms: i64) -> i64 {
+        let recent = self.last.filter(|(_, arrival_ms)| now_ms - arrival_ms < silence_ms);
+        recent.map_or(0, |(timestamp_ms, arrival_ms)| arrival_ms - timestamp_ms)
+    }
+}
+
 /// The state of an import that its peers observe.
 #[derive(Default)]
 pub(crate) struct Progress {
@@ -40,10 +72,21 @@ struct Peer {
     name: String,
     progress: Arc<Progress>,
     lead_ms: i64,
+    /// Whether the peer holds up only old records, and only while it runs.
+    is_optional: bool,
 }
 
 /// The imports that one import waits for.
 pub(crate) struct Peers(Vec<Peer>);
+
+/// Returns whether `other` imports the labels of the events that `import` decides.
+fn has_labels_in(import: &ImportConfig, other: &ImportConfig) -> bool {
+    match (import.target(), other.target()) {
+        (ImportTarget::Policy(policy), ImportTarget::Labels(labeled)) => policy == labeled,
+        (ImportTarget::Procedure(_), ImportTarget::Labels(_)) => true,
+        _ => false,
+    }
+}
 
 /// Returns how far `import` may be ahead of `other`, or `None` if it does not wait for it.
 fn lead_ms(import: &ImportConfig, other: &ImportConfig) -> Option<i64> {
@@ -54,7 +97,9 @@ fn lead_ms(import: &ImportConfig, other: &ImportConfig) -> Option<i64> {
             Some(-LABEL_MARGIN_MS)
         }
         (ImportTarget::Labels(_), ImportTarget::Procedure(_)) => Some(-LABEL_MARGIN_MS),
-        (_, ImportTarget::Labels(_)) if is_after => Some(LABEL_MARGIN_MS + SLACK_MS),
+        (_, ImportTarget::Labels(_)) if is_after || has_labels_in(import, other) => {
+            Some(LABEL_MARGIN_MS + SLACK_MS)
+        }
         _ if is_after => Some(0),
         _ => other.after.contains(&import.name).then_some(SLACK_MS),
     }
@@ -75,6 +120,7 @@ impl Peers {
         let peer = |(other, progress): &(&ImportConfig, Arc<Progress>)| {
             Some(Peer {
                 lead_ms: lead_ms(import, other)?,
+                is_optional: has_labels_in(import, other) && !import.after.contains(&other.name),
                 name: other.name.clone(),
                 progress: progress.clone(),
             })
@@ -82,16 +128,21 @@ impl Peers {
         Peers(all.iter().filter_map(peer).collect())
     }
 
-    /// Returns the latest timestamp of the records that may be applied now.
-    pub(crate) fn limit_ms(&self, now_ms: i64) -> i64 {
-        self.0.iter().map(|peer| peer.limit_ms(now_ms)).min().unwrap_or(i64::MAX)
+    /// Returns the latest timestamp of the records that may be applied now, by a reader that has run for
+    /// `uptime_ms` and has reached `clock_ms`.
+    pub(crate) fn limit_ms(&self, now_ms: i64, uptime_ms: i64, clock_ms: i64) -> i64 {
+        let is_awaited = |peer: &&Peer| {
+            let is_available = peer.progress.is_running.load(Relaxed) || uptime_ms < STARTUP_MS;
+            !peer.is_optional || is_available && clock_ms < now_ms - LABELED_AGE_MS
+        };
+        self.0.iter().filter(is_awaited).map(|peer| peer.limit_ms(now_ms)).min().unwrap_or(i64::MAX)
     }
 
     /// Returns a peer that is not running, and holds back a record with the timestamp `next_ms`.
     pub(crate) fn stalled(&self, next_ms: i64, now_ms: i64) -> Option<&str> {
         let is_stalled =
             |peer: &&Peer| !peer.progress.is_running.load(Relaxed) && peer.limit_ms(now_ms) < next_ms;
-        self.0.iter().find(is_stalled).map(|peer| peer.name.as_str())
+        self.0.iter().filter(|peer| !peer.is_optional).find(is_stalled).map(|peer| peer.name.as_str())
     }
 
     /// Lets the peers check whether they can continue.

@@ -7,6 +7,7 @@ use crate::{
     Import, ImportError,
     merge::{Merge, Polled},
     native,
+    order::Lateness,
     source::{self, Errors},
     target::{HOME, Target},
 };
@@ -68,6 +69,7 @@ pub(crate) struct Reader {
     /// For each partition and offset at which an open transaction hides further records, the time in
     /// milliseconds before which none of them had arrived.
     open_transactions: BTreeMap<(i32, i64), i64>,
+    lateness: Lateness,
 }
 
 impl Reader {
@@ -84,6 +86,7 @@ impl Reader {
             epoch: stored.epoch,
             batches: 0,
             open_transactions: BTreeMap::new(),
+            lateness: Lateness::default(),
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -96,6 +99,7 @@ impl Reader {
         let queues = self.assign(&consumer)?;
         let mut merge = Merge::new(queues.len());
         let mut idle_due = clock::now();
+        let started_ms = clock::wall_us() / 1000;
         *self.import.progress.reader.lock() = Some(thread::current());
 
         while !should_stop.load(Relaxed) {
@@ -106,8 +110,15 @@ impl Reader {
 
             let now_ms = clock::wall_us() / 1000;
             let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
-            let batches = self.collect(&mut merge, now_ms, poll)?;
+            merge.fetch(now_ms, poll)?;
+
+            let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
+            let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
+            let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
             self.apply(&batches)?;
+            if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
+                self.lateness.observe_record(*timestamp_ms, now_ms);
+            }
 
             if clock::now() >= idle_due {
                 let finished = partitions.iter().enumerate().filter(|(index, _)| merge.is_at_end(*index));
@@ -117,7 +128,8 @@ impl Reader {
                 idle_due = clock::now() + IDLE_INTERVAL;
             }
 
-            let clock_ms = self.open_transactions.values().copied().fold(merge.clock_ms(now_ms), i64::min);
+            let clock_ms = self.clock_ms(&merge, now_ms);
+            self.lateness.observe_clock(clock_ms);
             self.publish_clock(clock_ms, now_ms);
             if batches.is_empty() {
                 thread::park_timeout(IDLE_INTERVAL);
@@ -125,6 +137,29 @@ impl Reader {
         }
 
         Ok(())
+    }
+
+    /// Returns the time before which all records have been applied.
+    fn clock_ms<R>(&self, merge: &Merge<R>, now_ms: i64) -> i64 {
+        self.open_transactions.values().copied().fold(merge.clock_ms(now_ms), i64::min)
+    }
+
+    /// Lets the timers fire that this import has reached, and returns the latest timestamp that they allow.
+    fn timer_limit_ms<R>(&self, merge: &Merge<R>, now_ms: i64) -> i64 {
+        let registry = self.import.router.registry();
+        let policies = registry.policies();
+        let delayed = Vec::from_iter(policies.iter().filter(|policy| policy.has_follow_ups()).cloned());
+        let delays_us = delayed.iter().flat_map(|policy| &policy.follow_ups).map(|rules| rules.delay_us);
+
+        let mut clock_ms = self.clock_ms(merge, now_ms);
+        if clock_ms == now_ms {
+            clock_ms -= self.lateness.expected_ms(now_ms, delays_us.max().unwrap_or(0) / 1000);
+        }
+        let limit_us = self.import.clocks.advance(&self.import.config.name, clock_ms * 1000, &delayed);
+
+        // A partition that holds back the clock, and so the timers, must not also stop the other partitions.
+        let is_held_back = !self.open_transactions.is_empty() || merge.has_straggler(now_ms);
+        if is_held_back { i64::MAX } else { limit_us / 1000 }
     }
 
     fn publish_clock(&self, clock_ms: i64, now_ms: i64) {
@@ -188,14 +223,14 @@ impl Reader {
     fn collect<'q>(
         &self,
         merge: &mut Merge<BorrowedMessage<'q>>,
-        now_ms: i64,
+        (now_ms, limit_ms): (i64, i64),
         poll: impl FnMut(usize) -> Result<Polled<BorrowedMessage<'q>>, ImportError>,
     ) -> Result<Vec<Vec<Record<'q>>>, ImportError> {
         let mut batches = Vec::new();
         let mut batch = Vec::new();
         let mut bytes = 0;
 
-        merge.drain((now_ms, self.import.peers.limit_ms(now_ms)), poll, |message, timestamp_ms| {
+        merge.drain((now_ms, limit_ms), poll, |message, timestamp_ms| {
             bytes += message.key_len() + message.payload_len();
             batch.push((message, timestamp_ms));
             if batch.len() >= self.batch_records_max || bytes >= BATCH_BYTES_MAX {

@@ -28,7 +28,7 @@ use tollgate_node::{
 use tollgate_registry::SharedRegistry;
 use tollgate_schema::ring::Ring;
 use tollgate_services::{
-    rules::RulesService,
+    rules::{RulesService, import_clocks::ImportClocks},
     schema_registry::Schemas,
     sql::SqlService,
     status::{
@@ -179,9 +179,11 @@ impl Services {
             change_control: change_control.clone(),
             process: process.clone(),
             drift: Default::default(),
+            import_clocks: Arc::new(ImportClocks::new(&core.config.import)),
         });
 
-        let imports = Arc::new(Imports::new(&core.config.import, &core.router, &schemas));
+        let imports =
+            Arc::new(Imports::new(&core.config.import, &core.router, &schemas, &rules.import_clocks));
         let export_stats = Arc::new(ExportStats::default());
         let status = Arc::new(StatusSource {
             health: health_monitor(core),

@@ -3,6 +3,7 @@
 //! side effects in the caller's transaction.
 
 use super::{
+    backlog::backlog_time,
     buffers::Buffers,
     cells::{Cell, ListFormat},
     control_group, decision_ids,
@@ -169,6 +170,7 @@ pub(super) fn decide<'p, T>(
 
     // Evaluate before writing, so that the event does not appear in its own history.
     let mut partitions = Partitions::of(tx, &policy.sources);
+    partitions.backlog_us = queued_us.and_then(|_| backlog_time(event.at_us, now_us));
     let mut hits = Positions::new();
     let mut decision = match refusal {
         Some(reason) => refused(policy, event, reason, now_us, buffers),
@@ -177,6 +179,7 @@ pub(super) fn decide<'p, T>(
             assess(policy, partitions.stores_for(home, &held), event, &mut hits, buffers)?
         }
     };
+    decision.extras.is_backlog = partitions.backlog_us.is_some();
 
     if let Some(control) = &policy.control
         && decision.evaluation.outcome.is_declined()
@@ -198,6 +201,12 @@ pub(super) fn decide<'p, T>(
 
     let columns = OtherColumns { given: row, result };
     persist(policy, &mut partitions, home, &decided, &hits, columns, &mut buffers.text)?;
+    if policy.has_follow_ups() && refusal.is_none() {
+        // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
+        let arrival_us = queued_us.and_then(|queued_us| backlog_time(queued_us, now_us)).unwrap_or(now_us);
+        output_rows::set_timers(policy, &mut partitions.at(home), &decided.id, arrival_us)?;
+    }
+
     let StoredDecision { event, evaluation, .. } = &decided.decision;
     count(policy, tx, event, evaluation, &hits);
 
@@ -359,7 +368,7 @@ pub(super) fn assess<'p>(
     let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
     inputs.require_indexes(&policy.trigger.routing)?;
 
-    let Stores { home, now_us, .. } = stores;
+    let Stores { home, now_us, as_of_us, .. } = stores;
     if let Some(outcome) = unflagged::outcome_without_match(policy)
         && !policy.logic.program.may_match(event.at_us, &inputs)
     {
@@ -367,7 +376,7 @@ pub(super) fn assess<'p>(
         return Ok(new_decision(policy, event, evaluation, Vec::new(), DecisionExtras::default(), now_us));
     }
 
-    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
+    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, as_of_us);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
     if buffers.observations.exceed_scan_limit() && inputs.request_window_wait() {
@@ -483,10 +492,7 @@ fn persist(
         late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
 
         if !decision.extras.is_refusal {
-            // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
-            let mut tx = partitions.at(home);
-            output_rows::set_timers(policy, &mut tx, id)?;
-            output_rows::queue_review(policy, &mut tx, home, decided)?;
+            output_rows::queue_review(policy, &mut partitions.at(home), home, decided)?;
             side_effects::apply(policy, partitions, decided, hits)?;
         }
     }
@@ -555,7 +561,7 @@ fn evaluate_shadow<'p>(
 ) -> ShadowEvaluation<'p> {
     let inputs = StoreInputs::new(&policy.sources, stores, event);
     let is_muted =
-        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us);
+        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.as_of_us);
 
     // Shadow rules must never make the live decision fail.
     let evaluate = |()| {

@@ -5,6 +5,7 @@
 //! every other case to that function: invalid or defaulted values, and the first event of each tally.
 
 use super::{
+    backlog::backlog_time,
     decide::count,
     evaluation,
     inputs::{StoreInputs, Stores},
@@ -87,6 +88,9 @@ impl FastPath {
         let now_us = AnyTx::Single(tx).decision_time_us();
         let mut event = Values::new();
         let Some(at_us) = self.read(row, now_us, &mut event) else { return Ok(None) };
+        if tx.queued_us.is_some() && backlog_time(at_us, now_us).is_some() {
+            return Ok(None);
+        }
 
         let (evaluation, hash) = if let Some(reason) = refusal {
             let evaluation = evaluation::refusal(reason, Texts::default());

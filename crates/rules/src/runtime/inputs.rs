@@ -33,6 +33,8 @@ pub struct Stores<'a> {
     /// The held partitions in ascending order, or empty in a single-partition transaction.
     pub(crate) all: &'a [&'a Store],
     pub now_us: i64,
+    /// The time by which list and ledger entries expire. See [`super::backlog`].
+    pub as_of_us: i64,
     /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
     pub(crate) checkpoint: Checkpoint<'a>,
     /// See [`RuleInputs::window_limit`].
@@ -47,6 +49,7 @@ impl<'a> Stores<'a> {
             home: tx.store(),
             all: &[],
             now_us: tx.now_us(),
+            as_of_us: tx.now_us(),
             checkpoint: tx.checkpoint(),
             window_limit: WINDOW_LIMIT,
         }
@@ -54,7 +57,14 @@ impl<'a> Stores<'a> {
 
     /// Returns stores for reading outside a transaction, without cancellation or a window limit.
     pub fn without_transaction(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
-        Stores { home, all, now_us, checkpoint: Checkpoint::NEVER, window_limit: usize::MAX }
+        Stores {
+            home,
+            all,
+            now_us,
+            as_of_us: now_us,
+            checkpoint: Checkpoint::NEVER,
+            window_limit: usize::MAX,
+        }
     }
 }
 
@@ -65,7 +75,7 @@ pub struct StoreInputs<'a> {
     all: &'a [&'a Store],
     /// The event's values.
     event: &'a [Value],
-    now_us: i64,
+    as_of_us: i64,
     checkpoint: Checkpoint<'a>,
     /// The histories with labels that were not yet known at the event's time. Usually empty.
     earlier: Vec<EarlierRows>,
@@ -77,13 +87,13 @@ pub struct StoreInputs<'a> {
 impl<'a> StoreInputs<'a> {
     #[inline]
     pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
-        let Stores { home, all, now_us, checkpoint, window_limit } = stores;
+        let Stores { home, all, as_of_us, checkpoint, window_limit, .. } = stores;
         let mut inputs = StoreInputs {
             sources,
             home,
             all,
             event,
-            now_us,
+            as_of_us,
             checkpoint,
             earlier: Vec::new(),
             window_limit,
@@ -299,7 +309,7 @@ impl<'a> StoreInputs<'a> {
             key::push_text(Some(entry.as_bytes()), key);
             self.home.find(lists.table, key).is_some_and(|found| {
                 let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
-                until_us == NULL_BIGINT || until_us > self.now_us
+                until_us == NULL_BIGINT || until_us > self.as_of_us
             })
         };
 
@@ -480,7 +490,7 @@ impl RuleInputs for StoreInputs<'_> {
         }
 
         with_text_of(key, |holder| {
-            let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
+            let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.as_of_us);
             self.owner(path).iter().map(balance).sum()
         })
     }

@@ -167,7 +167,9 @@ fn reevaluate<'p>(
 
     let stores = partitions.held_stores();
     let decision = &later.decided.decision;
-    let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
+    let mut stores = partitions.stores_for(home, &stores);
+    stores.as_of_us = decision.backlog_us().unwrap_or(stores.now_us);
+    let inputs = StoreInputs::new(sources, stores, &decision.event);
     let inputs = WithoutRows { inputs, sources, table: later.table, rows: &later.unseen };
     let mut buffers = Buffers::default();
 

@@ -1,8 +1,11 @@
 //! Penalties, rewards and tags. A *ledger* stores entries per *holder* (an entity key). Each entry has an
 //! expiry time, a reason, and the user or decision that created it.
 //!
-//! Balances are computed from the entries at transaction time and never stored. Decay therefore needs no
-//! timer, and revoking an entry fully undoes it.
+//! Balances are computed from the entries and never stored. Decay therefore needs no timer, and revoking an
+//! entry fully undoes it.
+//!
+//! Entries start and expire by an *as-of time*, which is the transaction's time except in an import backlog
+//! (see [`super::backlog`]).
 
 use super::{
     buffers::with_key,
@@ -132,14 +135,14 @@ pub(crate) struct NewEntry<'a> {
 }
 
 impl NewEntry<'_> {
-    pub(crate) fn write(self, tx: &mut Tx<'_>, ledger: &str) -> Result<(), Abort> {
+    pub(crate) fn write(self, tx: &mut Tx<'_>, ledger: &str, as_of_us: i64) -> Result<(), Abort> {
         let at = tx.now_us();
         tx.tollgate_ledgers().insert(TollgateLedgers {
             id: &self.id,
             ledger,
             holder: clip(self.holder),
             at,
-            until: at + self.duration_us,
+            until: as_of_us + self.duration_us,
             points: self.points,
             decision: self.decision.map(|id| &id[..]),
             rule_name: self.rule.map(clip),
@@ -151,6 +154,7 @@ impl NewEntry<'_> {
             ruling: None,
             ruled_by: None,
             revoked_at: None,
+            retained_until: at + self.duration_us,
         })?;
 
         copy_to_active(tx, &self.id)
@@ -160,10 +164,10 @@ impl NewEntry<'_> {
 /// Makes a new or changed entry visible to rules, unless it has expired.
 pub fn copy_to_active(tx: &mut Tx<'_>, id: &[u8]) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
-    tx.tollgate_active_ledgers().delete(id)?;
+    let was_active = tx.tollgate_active_ledgers().delete(id)?;
 
     let Some(entry) = tx.read().tollgate_ledgers().get(id) else { return Ok(()) };
-    if entry.until() > tx.now_us() {
+    if was_active || entry.retained_until() > tx.now_us() {
         let row = RowRef::from(entry).to_buf();
         tx.store_mut().insert(table, row.as_ref())?;
     }
@@ -216,23 +220,28 @@ fn entries_in_state<'s>(
     IndexKey::new(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
 }
 
-/// Returns whether an entry is neither expired nor revoked at `now_us`. In a backtest, the revocation can be
-/// in the future.
-pub fn is_active(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
-    now_us < entry.until() && entry.revoked_at().is_none_or(|revoked_us| now_us < revoked_us)
+/// Returns whether an entry is neither revoked, nor expired at `as_of_us`.
+pub fn is_active(entry: &TollgateLedgersRef<'_>, as_of_us: i64) -> bool {
+    as_of_us < entry.until() && entry.revoked_at().is_none()
 }
 
-/// Revokes all active entries of a holder.
+/// Returns the as-of time at which an entry was given.
+pub fn given_us(entry: &TollgateLedgersRef<'_>) -> i64 {
+    entry.until() - (entry.retained_until() - entry.at())
+}
+
+/// Revokes all entries of a holder that are active at `as_of_us`.
 pub(crate) fn revoke_all(
     tx: &mut Tx<'_>,
     ledger: &str,
     holder: &str,
+    as_of_us: i64,
     reason: Option<&str>,
     author: Option<&str>,
 ) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
-    let now_us = tx.now_us();
-    let active = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| is_active(entry, now_us));
+    let unexpired = entries(tx.store(), table, ledger, holder, as_of_us);
+    let active = unexpired.filter(|entry| is_active(entry, as_of_us));
     let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
     ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
 }
@@ -262,21 +271,21 @@ pub fn set_state(
 }
 
 impl Ledger {
-    pub(crate) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
+    pub(crate) fn balance(&self, store: &Store, holder: &str, as_of_us: i64) -> i64 {
         if !may_have_entries(store, self.active_table, &self.full_name, holder) {
             return 0;
         }
 
-        let mut entries = entries(store, self.active_table, &self.full_name, holder, now_us);
+        let mut entries = entries(store, self.active_table, &self.full_name, holder, as_of_us);
         match self.kind {
-            LedgerKind::Tag => entries.any(|entry| is_active(&entry, now_us)).into(),
-            _ => entries.map(|entry| self.current_points(&entry, now_us)).sum::<i64>().min(self.max_points),
+            LedgerKind::Tag => entries.any(|entry| is_active(&entry, as_of_us)).into(),
+            _ => entries.map(|entry| self.current_points(&entry, as_of_us)).sum::<i64>().min(self.max_points),
         }
     }
 
     /// Returns an entry's points after decay. Rounds up, so an active entry always has at least one point.
-    fn current_points(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
-        if !is_active(entry, now_us) {
+    fn current_points(&self, entry: &TollgateLedgersRef<'_>, as_of_us: i64) -> i64 {
+        if !is_active(entry, as_of_us) {
             return 0;
         }
         if !self.decays {
@@ -284,15 +293,19 @@ impl Ledger {
         }
 
         // Points times microseconds can exceed 64 bits.
-        let remaining_us = (entry.until() - now_us).max(1) as u128;
-        let lifetime_us = (entry.until() - entry.at()).max(1) as u128;
+        let lifetime_us = (entry.until() - given_us(entry)).max(1) as u128;
+        let remaining_us = ((entry.until() - as_of_us) as u128).min(lifetime_us);
         (entry.points() as u128 * remaining_us).div_ceil(lifetime_us) as i64
     }
 
     /// Adds an entry with as many of its points as the caps allow. Returns whether an entry was added.
-    pub(crate) fn add_entry(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
+    pub(crate) fn add_entry(
+        &self,
+        tx: &mut Tx<'_>,
+        mut new: NewEntry<'_>,
+        as_of_us: i64,
+    ) -> Result<bool, Abort> {
         let store = tx.store();
-        let now_us = tx.now_us();
         let expiring_after =
             |time_us| entries(store, self.active_table, &self.full_name, new.holder, time_us);
 
@@ -302,29 +315,29 @@ impl Ledger {
             let is_same = |known| letters(known).eq(letters(clip(other)));
             is_same("")
                 || is_same(new.holder)
-                || expiring_after(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
+                || expiring_after(as_of_us).any(|entry| entry.counterpart().is_some_and(is_same))
         });
 
         let headroom = match self.kind {
             // Renew a tag only after 1% of its lifetime, so that a flood of events cannot fill the ledger.
             LedgerKind::Tag => {
-                let mut fresh = expiring_after(now_us + new.duration_us / 100 * 99);
-                let is_tagged = fresh.any(|entry| is_active(&entry, now_us));
+                let mut fresh = expiring_after(as_of_us + new.duration_us / 100 * 99);
+                let is_tagged = fresh.any(|entry| is_active(&entry, as_of_us));
                 i64::from(!is_tagged)
             }
             // Entries that expire soon do not count toward the cap. If they did, a new offense by a holder at
             // the cap would go unrecorded, and the balance would soon drop to zero despite that offense.
             LedgerKind::Penalty => {
-                let lasting = expiring_after(now_us + new.duration_us / 2);
-                let points: i64 = lasting.map(|entry| self.current_points(&entry, now_us)).sum();
+                let lasting = expiring_after(as_of_us + new.duration_us / 2);
+                let points: i64 = lasting.map(|entry| self.current_points(&entry, as_of_us)).sum();
                 self.max_points - points
             }
-            LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
+            LedgerKind::Reward => self.max_points - self.balance(store, new.holder, as_of_us),
         };
 
         new.points = if is_farmed { 0 } else { new.points.min(headroom) };
         if let Some(cap) = self.max_points_per_day.filter(|_| new.points > 0) {
-            new.points = new.points.min(self.daily_headroom(store, new.holder, cap, now_us));
+            new.points = new.points.min(self.daily_headroom(store, new.holder, cap, as_of_us));
         }
 
         // Rules derive an entry's ID from its cause, so an existing ID means that it was already applied.
@@ -332,18 +345,18 @@ impl Ledger {
             return Ok(false);
         }
 
-        new.write(tx, &self.full_name)?;
+        new.write(tx, &self.full_name, as_of_us)?;
         Ok(true)
     }
 
     /// Returns the part of `cap` that a holder has not received in the last 24 hours.
-    fn daily_headroom(&self, store: &Store, holder: &str, cap: i64, now_us: i64) -> i64 {
-        let since_us = now_us - MICROS_PER_DAY;
-        let unexpired = entries(store, self.active_table, &self.full_name, holder, now_us);
+    fn daily_headroom(&self, store: &Store, holder: &str, cap: i64, as_of_us: i64) -> i64 {
+        let since_us = as_of_us - MICROS_PER_DAY;
+        let unexpired = entries(store, self.active_table, &self.full_name, holder, as_of_us);
 
         // Expired entries may be on disk, so they are read only if the others leave any headroom.
         let expired = std::iter::once_with(|| {
-            let [from, to] = [since_us, now_us].map(|until_us| {
+            let [from, to] = [since_us, as_of_us].map(|until_us| {
                 let mut bound = IndexKey::new(&self.full_name).text(clip(holder)).into_bytes();
                 key::push_integer(until_us, Type::Timestamp, &mut bound);
                 bound
@@ -355,8 +368,8 @@ impl Ledger {
         for entry in unexpired.chain(expired.flatten().map(TollgateLedgersRef::from)) {
             // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
             // do not, so the next offense is still penalized.
-            let is_revoked = entry.revoked_at().is_some_and(|at_us| at_us <= now_us);
-            if entry.at() > since_us && (self.kind == LedgerKind::Reward || !is_revoked) {
+            let is_revoked = entry.revoked_at().is_some();
+            if given_us(&entry) > since_us && (self.kind == LedgerKind::Reward || !is_revoked) {
                 headroom -= entry.points();
             }
 
@@ -386,7 +399,7 @@ impl Ledger {
         LedgerEntry {
             entry: hex(&id_of(entry.id())),
             holder: entry.holder().to_string(),
-            at: iso(entry.at()),
+            at: iso(given_us(entry)),
             until: iso(entry.until()),
             points: entry.points(),
             worth: self.current_points(entry, now_us),
@@ -408,12 +421,16 @@ pub fn revoke_rewards(
     partitions: &mut Partitions<'_, '_>,
     fraud: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
+    // The backlog that contains the event may have yet to reach the expiry of its rewards.
+    let as_of_us = fraud.decision.backlog_us().unwrap_or(partitions.now_us);
+
     for entity in &sources.entities {
         let key = &fraud.decision.event[entity.value];
         for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
             let Some(holder) = text_of(key) else { continue };
             let reason = format!("decision {} was labeled as fraud", hex(&fraud.id));
-            revoke_all(&mut partitions.for_key(key), &ledger.full_name, &holder, Some(&reason), None)?;
+            let mut tx = partitions.for_key(key);
+            revoke_all(&mut tx, &ledger.full_name, &holder, as_of_us, Some(&reason), None)?;
         }
     }
 
@@ -580,7 +597,7 @@ pub(crate) fn add_points(
             ..NewEntry::default()
         };
 
-        if ledger.add_entry(tx, entry)? {
+        if ledger.add_entry(tx, entry, tx.now_us())? {
             return Ok(());
         }
 

@@ -267,7 +267,7 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
         let row = |entry: &str| {
             let list = Value::from(list.name.as_str());
             let entry = Value::from(entry);
-            [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us)]
+            [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us), Value::Null]
         };
 
         for entry in std::iter::once(LIST_MARKER).chain(list.initial_entries.iter().map(String::as_str)) {
@@ -311,6 +311,7 @@ fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange)
                 reason: entry.reason.as_deref(),
                 author: entry.author.as_deref(),
                 at: now_us,
+                retained_until: entry.until_us,
             },
         )?;
     }
@@ -339,7 +340,11 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
     let to = encode_key(None);
     let table = tx.tables()[usize::from(TollgateLists::ID)];
     let rows = tx.store().index_range(table, BY_LIST_AND_ENTRY, Bound::Excluded(&from), Bound::Included(&to));
-    let rows = rows.map(TollgateListsRef::from).take(usize::try_from(limit).unwrap_or(0).min(ENTRIES_MAX));
+
+    // Expired entries are retained while an import is behind.
+    let now_us = tx.now_us();
+    let rows = rows.map(TollgateListsRef::from).filter(|row| row.until().is_none_or(|until| until > now_us));
+    let rows = rows.take(usize::try_from(limit).unwrap_or(0).min(ENTRIES_MAX));
     let entries = rows.map(|row| ListEntry {
         entry: row.entry().to_string(),
         until_us: row.until(),

@@ -4,6 +4,7 @@
 //! read and write (ledgers, lists, labels and suppressions), and runs delayed and scheduled rules.
 
 pub mod backfill;
+pub mod backlog;
 pub mod buffers;
 pub mod callee;
 pub mod cases;

@@ -105,9 +105,14 @@ fn put_column(
     }
 }
 
-pub(crate) fn set_timers(policy: &Policy, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
+pub(crate) fn set_timers(
+    policy: &Policy,
+    tx: &mut Tx<'_>,
+    id: &DecisionId,
+    arrival_us: i64,
+) -> Result<(), Abort> {
     for &FollowUp { delay_us, .. } in &policy.follow_ups {
-        let due = tx.now_us() + delay_us;
+        let due = arrival_us + delay_us;
         tx.tollgate_timers().upsert(TollgateTimers { id, delay_us, due })?;
     }
     Ok(())

@@ -126,6 +126,7 @@ fn apply_one(
 ) -> Result<bool, Abort> {
     let event = &decided.decision.event;
     let now_us = partitions.now_us;
+    let as_of_us = partitions.as_of_us();
     let key = &event[effect.key(&policy.sources.entities)];
     let Some(holder) = text_of(key) else { return Ok(false) };
     let name = rule.map_or("", |rule| &rule.name);
@@ -157,14 +158,20 @@ fn apply_one(
                 ..NewEntry::default()
             };
 
-            ledger.add_entry(&mut partitions.for_key(key), entry)
+            ledger.add_entry(&mut partitions.for_key(key), entry, as_of_us)
         }
         SideEffect::List { list, duration_us, .. } => {
             let list = &policy.sources.lists[list];
             let Some(entry) = &list.matching.entry_of_event(&holder) else { return Ok(false) };
-            let until = Some(now_us + duration_us);
-            let reason = Some(clip(reason.as_deref().unwrap_or(name)));
-            let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
+            let row = TollgateLists {
+                list: &list.name,
+                entry,
+                until: Some(as_of_us + duration_us),
+                reason: Some(clip(reason.as_deref().unwrap_or(name))),
+                author: None,
+                at: now_us,
+                retained_until: Some(now_us + duration_us),
+            };
             lists::add_for_decision(partitions, &decided.id, row)
         }
         SideEffect::Set { entity, column, ref value, .. } => {

@@ -67,6 +67,8 @@ pub struct DecisionExtras<'a> {
     pub reference: Option<String>,
     /// Set if the rules declined the event, and it was eligible for the control group.
     pub control: Option<ControlDraw<'a>>,
+    /// Whether the event was decided in an import's [backlog](super::backlog).
+    pub is_backlog: bool,
 }
 
 /// The result of a draw for the [control group](super::control_group).
@@ -238,6 +240,11 @@ impl StoredDecision<'_> {
         self.event.get(column_index(&self.columns, hash)?)
     }
 
+    /// Returns the as-of time of a decision that was made in a [backlog](super::backlog).
+    pub fn backlog_us(&self) -> Option<i64> {
+        self.extras.is_backlog.then_some(self.at_us)
+    }
+
     /// Appends the encoded decision to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         layout::write(out, &self.pack, &self.policy, self.ruleset, &self.columns);
@@ -299,6 +306,7 @@ impl StoredDecision<'_> {
             is_refusal,
             reference,
             control,
+            is_backlog,
         } = self.extras;
         let control = control.map(|ControlDraw { per_million, withheld }| ControlDraw {
             per_million,
@@ -333,6 +341,7 @@ impl StoredDecision<'_> {
                 is_refusal,
                 reference,
                 control,
+                is_backlog,
             },
         }
     }
@@ -488,6 +497,7 @@ impl<'a> DecisionExtras<'a> {
             && !self.is_refusal
             && self.reference.is_none()
             && self.control.is_none()
+            && !self.is_backlog
     }
 
     fn to_bytes(&self, at_us: i64) -> Vec<u8> {
@@ -551,6 +561,7 @@ impl<'a> DecisionExtras<'a> {
             }
         }
 
+        out.push(self.is_backlog.into());
         bytes
     }
 
@@ -593,6 +604,7 @@ impl<'a> DecisionExtras<'a> {
                     withheld: fields.if_present(|fields| Some((fields.outcome()?, fields.text()?)))?,
                 })
             })?,
+            is_backlog: fields.flag()?,
         })
     }
 }
@@ -629,6 +641,7 @@ mod tests {
             extras: DecisionExtras {
                 muted: vec!["rooted".into()],
                 is_refusal: true,
+                is_backlog: true,
                 control: Some(ControlDraw { per_million: 9, withheld: Some((Outcome::Reject, "NO".into())) }),
                 reference: Some("payments.assess:u1:1:2".to_string()),
                 import: Some(ImportOrigin { imported_us: 5, position: 1, is_adopted: true }),

@@ -192,7 +192,7 @@ pub(crate) fn suppress(
         .map(|entry| entry.rule_name().map(String::from))
         .collect();
 
-    ledgers::revoke_all(&mut tx, ledger, holder, reason, author)?;
+    ledgers::revoke_all(&mut tx, ledger, holder, now_us, reason, author)?;
 
     // An entry without a rule name suppresses all rules.
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
@@ -207,7 +207,7 @@ pub(crate) fn suppress(
             author,
             ..NewEntry::default()
         }
-        .write(&mut tx, ledger)?;
+        .write(&mut tx, ledger, now_us)?;
     }
 
     let at = iso(now_us);
@@ -222,12 +222,12 @@ pub fn mute_filter(
     sources: &DataSources,
     home: &Store,
     event: &[Value],
-    now_us: i64,
+    as_of_us: i64,
 ) -> impl FnMut(&Rule) -> bool {
     let mut entries = None;
     move |rule| {
         let entries =
-            entries.get_or_insert_with(|| suppressions_of(sources, home, &event[event_table.home], now_us));
+            entries.get_or_insert_with(|| suppressions_of(sources, home, &event[event_table.home], as_of_us));
         rule.is_demoted() || !entries.is_empty() && suppresses(entries, rule)
     }
 }
@@ -238,7 +238,7 @@ fn suppressions_of<'s>(
     sources: &DataSources,
     home: &'s Store,
     holder: &Value,
-    now_us: i64,
+    as_of_us: i64,
 ) -> Vec<TollgateLedgersRef<'s>> {
     let table = sources.system_tables.table_id(TollgateActiveLedgers::ID);
     if home.count(table) == 0 {
@@ -249,8 +249,8 @@ fn suppressions_of<'s>(
         if !ledgers::may_have_entries(home, table, &sources.suppressions, holder) {
             return Vec::new();
         }
-        let entries = ledgers::entries(home, table, &sources.suppressions, holder, now_us);
-        entries.filter(|entry| ledgers::is_active(entry, now_us)).collect()
+        let entries = ledgers::entries(home, table, &sources.suppressions, holder, as_of_us);
+        entries.filter(|entry| ledgers::is_active(entry, as_of_us)).collect()
     };
 
     with_text_of(holder, lookup).unwrap_or_else(|| lookup(""))

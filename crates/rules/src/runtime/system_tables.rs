@@ -118,6 +118,8 @@ pub struct Partitions<'a, 's> {
     ring: Option<&'a Ring>,
     tables: &'a SystemTables,
     pub now_us: i64,
+    /// The as-of time in a [backlog](super::backlog).
+    pub backlog_us: Option<i64>,
     checkpoint: Checkpoint<'a>,
 }
 
@@ -134,6 +136,7 @@ impl<'a, 's> Partitions<'a, 's> {
             ring: None,
             tables: &sources.system_tables,
             now_us,
+            backlog_us: None,
             checkpoint,
         }
     }
@@ -141,6 +144,7 @@ impl<'a, 's> Partitions<'a, 's> {
     pub fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
         Partitions {
             now_us: tx.now_us(),
+            backlog_us: None,
             checkpoint: tx.checkpoint(),
             ring: Some(tx.ring()),
             held: tx.held(),
@@ -160,6 +164,12 @@ impl<'a, 's> Partitions<'a, 's> {
             }
             AnyTx::Multi(tx) => Partitions { now_us, ..Partitions::all(tx, sources) },
         }
+    }
+
+    /// Returns the time by which list and ledger entries start and expire.
+    #[inline]
+    pub(super) fn as_of_us(&self) -> i64 {
+        self.backlog_us.unwrap_or(self.now_us)
     }
 
     /// Returns the number of partitions, for visiting each of them. Requires all partitions.
@@ -237,6 +247,7 @@ impl<'a, 's> Partitions<'a, 's> {
             home: all[self.position(home)],
             all: if self.ring.is_some() { all } else { &[] },
             now_us: self.now_us,
+            as_of_us: self.as_of_us(),
             checkpoint: self.checkpoint,
             window_limit: tollgate_cel::WINDOW_LIMIT,
         }

@@ -8,6 +8,7 @@
 //! transaction on those partitions then fires the timers in the order of their due times ([`TimersFire`]).
 
 use super::{
+    backlog::backlog_time,
     decide, labels, notifications,
     stored_decision::StoredDecision,
     system_tables::{Partitions, id_of},
@@ -328,7 +329,10 @@ fn fire_one(
                 )?;
             let outcome = if is_fraud { Outcome::Reject } else { decision.evaluation.outcome };
 
-            Partitions::all(tx, &rules.sources).with_savepoint(|partitions| {
+            let mut partitions = Partitions::all(tx, &rules.sources);
+            let on_time_us = if decision.extras.is_backlog { at_us } else { due_us };
+            partitions.backlog_us = backlog_time(on_time_us, now_us);
+            partitions.with_savepoint(|partitions| {
                 decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
             })
         }
@@ -337,7 +341,7 @@ fn fire_one(
 
     // A retry needs the decision, which is retained for at least the TTL.
     let ttl_us = policy.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us);
-    let retry_us = retry_wait_us(&error, due_us - decision.decided_us - delay_us)
+    let retry_us = retry_wait_us(&error, postponed_us(due_us - decision.decided_us, delay_us))
         .map(|wait_us| now_us + wait_us)
         .filter(|retry_us| retry_us - decision.decided_us < ttl_us);
     if retry_us.is_none() {
@@ -347,6 +351,12 @@ fn fire_one(
 
     let reason = format!("rule {} of {}: {error}", notifications::rule_names(rules), rules.id.full_name);
     Ok(Firing::Failed { reason, retry_us })
+}
+
+/// Returns the total postponement of a timer that is due `elapsed_us` after its decision.
+fn postponed_us(elapsed_us: i64, delay_us: i64) -> i64 {
+    // In a backlog, some or all of the delay had passed before the decision.
+    if elapsed_us < delay_us { elapsed_us.max(0) } else { elapsed_us - delay_us }
 }
 
 /// Returns the wait before the next attempt, if any, of a timer that has been postponed by `postponed_us`.

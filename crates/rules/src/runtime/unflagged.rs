@@ -170,7 +170,11 @@ fn tally(
     count: i64,
 ) -> Result<Option<i32>, Abort> {
     let &StoredDecision { ref evaluation, ref extras, ref event, ruleset, decided_us, .. } = decision;
-    let hash = ResultHash::new(policy, ruleset, evaluation, extras.shadow.as_ref().map(|it| it.ruleset));
+    let mut hash = ResultHash::new(policy, ruleset, evaluation, extras.shadow.as_ref().map(|it| it.ruleset));
+    if extras.is_backlog {
+        hash.0.write_u8(1);
+    }
+
     let result = hash.id();
     let id = hash.tally_id(policy, event, decided_us);
 
@@ -205,13 +209,13 @@ fn tally(
 /// Encodes a decision without anything that is specific to its event.
 #[cold]
 fn encode_result(decision: &StoredDecision<'_>) -> Vec<u8> {
-    let DecisionExtras { shadow, is_refusal, .. } = decision.extras.clone();
+    let DecisionExtras { shadow, is_refusal, is_backlog, .. } = decision.extras.clone();
     let result = StoredDecision {
         decided_us: 0,
         at_us: 0,
         event: Vec::new(),
         observations: Cow::default(),
-        extras: DecisionExtras { shadow, is_refusal, ..DecisionExtras::default() },
+        extras: DecisionExtras { shadow, is_refusal, is_backlog, ..DecisionExtras::default() },
         ..decision.clone()
     };
 

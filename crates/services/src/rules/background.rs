@@ -4,10 +4,11 @@
 use super::{RulesService, deployment, jobs::Job};
 use rustc_hash::FxHashMap;
 use std::{
+    slice,
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{CallError, models, system};
 use tollgate_rules::{
@@ -71,21 +72,25 @@ async fn fire_timers(service: &RulesService) {
     let mut seen = Vec::<(u64, Arc<Policy>)>::new();
     let mut pace = TimerPace::default();
     loop {
-        let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
         let with_timers = match next_us {
             None if seen.is_empty() => wait_for_policies(service, Policy::has_follow_ups).await,
             _ => matching_policies(service, Policy::has_follow_ups),
         };
 
+        // The events before this time are included in the counts below.
+        let clocks = &service.import_clocks;
+        let until_us = clocks.reached_us(&with_timers).min(clock::wall_us());
+        let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= until_us);
+
         // Only decisions create timers, so the partitions need no polling unless a decision count has
         // changed.
         let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
-        let counts: Vec<_> = with_timers.into_iter().map(count).collect();
+        let counts: Vec<_> = with_timers.iter().cloned().map(count).collect();
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
 
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
-            match fire_due_timers(service, &mut pace).await {
+            match fire_due_timers(service, until_us, &mut pace).await {
                 Ok(due_us) => {
                     next_us = due_us;
                     seen = counts;
@@ -95,19 +100,24 @@ async fn fire_timers(service: &RulesService) {
                         tracing::error!(%error, "cannot fire timers");
                     }
                     sleep(SCHEDULE_TICK).await;
+                    continue;
                 }
             }
         }
 
+        clocks.release(&with_timers, until_us, next_us);
         if !is_due(next_us) {
-            sleep(TIMER_TICK).await;
+            let _ = timeout(TIMER_TICK, clocks.advanced.notified()).await;
         }
     }
 }
 
-/// Fires the timers that are due now, and returns the due time of the next one.
-async fn fire_due_timers(service: &RulesService, pace: &mut TimerPace) -> Result<Option<i64>, CallError> {
-    let until_us = clock::wall_us();
+/// Fires the timers that are due by `until_us`, and returns the due time of the next one.
+async fn fire_due_timers(
+    service: &RulesService,
+    until_us: i64,
+    pace: &mut TimerPace,
+) -> Result<Option<i64>, CallError> {
     let found = system::call_each(&service.router, |_| TimersDue { until_us }).await?;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let next_us = found.iter().filter_map(|due| due.next_us).min();
@@ -180,6 +190,7 @@ async fn watch_guards(service: &RulesService) {
 
 async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
+    let mut due_since = FxHashMap::<String, i64>::default();
     let mut retry_at = FxHashMap::<String, Instant>::default();
     loop {
         retry_at.retain(|_, time| clock::now() < *time);
@@ -195,6 +206,13 @@ async fn run_schedules(service: &Arc<RulesService>) {
             {
                 continue;
             }
+
+            // A run needs the events that preceded it, which an import may have yet to apply.
+            let due_us = *due_since.entry(policy.id.full_name.clone()).or_insert_with(clock::wall_us);
+            if service.import_clocks.reached_us(slice::from_ref(&policy)) < due_us {
+                continue;
+            }
+            due_since.remove(&policy.id.full_name);
 
             let registry = service.router.registry();
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {

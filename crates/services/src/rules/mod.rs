@@ -6,6 +6,7 @@ pub mod background;
 pub mod conflict;
 pub mod deployment;
 pub mod drift;
+pub mod import_clocks;
 mod indexing;
 pub mod jobs;
 pub mod pack_tests;
@@ -38,4 +39,5 @@ pub struct RulesService {
     pub change_control: ChangeControl,
     pub process: Arc<ProcessMonitor>,
     pub drift: drift::DriftReports,
+    pub import_clocks: Arc<import_clocks::ImportClocks>,
 }
