@@ -24,9 +24,14 @@ pub(super) enum FileStore {
 }
 
 impl FileStore {
-    /// Opens the destination and deletes incomplete files from earlier runs. `writer` gives each thread of an
-    /// export a separate staging directory. `stop` cancels requests to a bucket.
-    pub(super) fn open(export: &ExportConfig, writer: &str, stop: &Arc<StopSignal>) -> Result<FileStore> {
+    /// Opens the destination and deletes incomplete files from earlier runs. `writer` and `cell` give each
+    /// thread of an export a separate staging directory. `stop` cancels requests to a bucket.
+    pub(super) fn open(
+        export: &ExportConfig,
+        writer: &str,
+        cell: Option<&str>,
+        stop: &Arc<StopSignal>,
+    ) -> Result<FileStore> {
         match export.to.as_ref().context("the export has no destination")? {
             StorageLocation::Bucket(location) => {
                 object_storage::open(location, &export.s3, Retries::Background(Some(stop.clone())))
@@ -34,7 +39,8 @@ impl FileStore {
             }
             StorageLocation::Directory(root) => {
                 let root = std::path::absolute(root)?;
-                let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}", export.name));
+                let cell = cell.map(|name| format!(".{name}")).unwrap_or_default();
+                let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}{cell}", export.name));
                 let clear = || -> io::Result<()> {
                     make_directory(&unfinished)?;
                     for entry in fs::read_dir(&unfinished)? {

@@ -110,7 +110,7 @@ impl PartitionFiles {
                     progress.on_claim(active);
                 }
                 Step::Poll(position) => {
-                    ensure_open(store, export, stop)?;
+                    ensure_open(store, export, caller, stop)?;
                     let slice = self.read(export, caller, position)?;
                     self.stats.mark_running();
 
@@ -122,7 +122,7 @@ impl PartitionFiles {
                 }
                 Step::CheckOverlap(claim) => {
                     let path = self.files.path(&claim);
-                    let names = ensure_open(store, export, stop)?.names(&path.directory)?;
+                    let names = ensure_open(store, export, caller, stop)?.names(&path.directory)?;
                     let other = names.iter().find(|name| !export.reset && self.files.overlaps(name, &claim));
                     if let Some(other) = other {
                         self.stats.mark_stopped(&format!(
@@ -137,7 +137,7 @@ impl PartitionFiles {
                     progress.on_success();
                 }
                 Step::Write(claim) => {
-                    self.write(export, caller, ensure_open(store, export, stop)?, &claim)?;
+                    self.write(export, caller, ensure_open(store, export, caller, stop)?, &claim)?;
                     progress.on_success();
                 }
                 Step::Confirm(FileClaim { to, .. }) => {
@@ -264,10 +264,12 @@ impl PartitionFiles {
 fn ensure_open<'a>(
     store: &'a mut Option<FileStore>,
     export: &ExportConfig,
+    caller: &Caller,
     stop: &Arc<StopSignal>,
 ) -> Result<&'a FileStore> {
+    let cell = caller.node.router.ring().cell().map(|cell| cell.name.as_str());
     match store {
         Some(store) => Ok(store),
-        None => Ok(store.insert(FileStore::open(export, "streams", stop)?)),
+        None => Ok(store.insert(FileStore::open(export, "streams", cell, stop)?)),
     }
 }

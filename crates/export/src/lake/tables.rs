@@ -76,7 +76,8 @@ impl TableExport {
         // Export names cannot contain a slash, so this key cannot collide with the name of an export.
         let name = format!("{}/picture", self.export.name);
         let positions = self.caller.call(0, &ExportList {})?;
-        let store = FileStore::open(&self.export, "tables", stop)?;
+        let cell = self.caller.node.router.ring().cell().map(|cell| cell.name.as_str());
+        let store = FileStore::open(&self.export, "tables", cell, stop)?;
         let mut snapshot = None;
 
         for (position, stats) in self.tables.iter().enumerate() {
@@ -109,7 +110,6 @@ impl TableExport {
                 self.caller.audit_read(table);
             }
 
-            let cell = self.caller.node.router.ring().cell().map(|cell| cell.name.as_str());
             let path = layout::table_file(&stats.stream_name, start_us, cell);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
             let export = name.clone();

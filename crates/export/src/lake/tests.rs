@@ -164,8 +164,9 @@ fn directory_store_never_overwrites_and_clears_staging() {
     let root = tempfile::tempdir().unwrap();
     let config =
         Config::parse(&format!("[[export]]\nname = \"e\"\nto = {:?}\nstreams = [\"s\"]", root.path()));
-    let open =
-        || FileStore::open(&config.as_ref().unwrap().export[0], "streams", &Default::default()).unwrap();
+    let open = || {
+        FileStore::open(&config.as_ref().unwrap().export[0], "streams", None, &Default::default()).unwrap()
+    };
     let store = open();
     let file = FilePath { directory: "s/day".to_string(), name: "a".to_string() };
     assert!(store.names("s/day").unwrap().is_empty());
@@ -184,4 +185,9 @@ fn directory_store_never_overwrites_and_clears_staging() {
 
     std::fs::write(root.path().join(".unfinished/e.streams/half"), "").unwrap();
     assert!(open().names(".unfinished/e.streams").unwrap().is_empty());
+
+    // Another cell that starts its export must not delete a file in progress.
+    let unfinished = store.create(&FilePath { name: "b".to_string(), ..file }).unwrap();
+    FileStore::open(&config.as_ref().unwrap().export[0], "streams", Some("b"), &Default::default()).unwrap();
+    assert!(unfinished.publish().unwrap());
 }
