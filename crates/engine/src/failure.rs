@@ -126,8 +126,7 @@ impl Failure {
         }
     }
 
-    /// Formats the failure as VoltDB does: the category, then the reason. Most dead letters also use this
-    /// format.
+    /// Formats the failure as VoltDB does: the category, then the reason.
     pub fn voltdb_text(&self) -> String {
         let kind = match self.kind {
             FailureKind::Aborted => "USER ABORT",

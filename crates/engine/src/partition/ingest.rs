@@ -42,8 +42,7 @@ impl<'a> DeadLetter<'a> {
         catalog: &Catalog,
     ) -> (Self, CallOutcome) {
         let failure = Failure::from_abort(abort, catalog);
-        // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
-        // error formats.
+        // For a policy, name the event field. Its producers are not aware of procedure parameters.
         let kafka = registered
             .policy
             .as_ref()
@@ -52,8 +51,7 @@ impl<'a> DeadLetter<'a> {
             (Some((event, kafka)), Some(invalid)) => {
                 format!("{}: {}", event.path_of(&kafka.inputs, &invalid.name), failure.text)
             }
-            (Some(_), None) => failure.to_string(),
-            (None, _) => failure.voltdb_text(),
+            _ => failure.to_string(),
         };
 
         (DeadLetter { record, reason }, CallOutcome::from_failure(&failure))
