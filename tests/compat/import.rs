@@ -147,6 +147,7 @@ fn import_follows_changes_to_its_topic_and_never_skips_silently() {
     run_cli(&server, &["import", "resume", "log"]);
     let error = wait_for_state(&server, "log", "stopped");
     assert!(error.contains("deleted and created again"), "{error}");
+    assert!(import::status(&server, "log")["lag_records"].is_null());
     assert_eq!(logged(), [1, 2, 3]);
 
     run_cli(&server, &["import", "seek", "log", "--to", "earliest"]);

@@ -107,6 +107,8 @@ fn fold(cell: &CellMap, partition: i32) -> u16 {
 /// Returns the reason that a record with the cell key `value` must not be applied, if it is in the wrong
 /// partition. That holds even if this cell owns both partitions, which a split can change.
 pub(crate) fn misplacement(cell: &CellMap, record: &SourceRecord<'_>, value: &Value) -> Option<String> {
+    const OTHER_HASHING: &str = "it was produced with another partition count or partitioner";
+
     let actual = fold(cell, record.part);
     let expected = cell.partition_of(value).filter(|expected| *expected != actual)?;
 
@@ -118,8 +120,12 @@ pub(crate) fn misplacement(cell: &CellMap, record: &SourceRecord<'_>, value: &Va
         (Some(text), _) if text != value.to_string().as_bytes() => {
             format!("the record's key is not the text of {key}, as it is stored")
         }
-        (_, Some(other)) => format!("its producer seems to use the partitioner {}", other.name()),
-        (_, None) => "its producer uses another partitioner or partition count".to_string(),
+        // One record cannot distinguish the two causes, because any partitioner fits some keys by chance.
+        (_, Some(other)) => format!(
+            "{OTHER_HASHING}; the partitioner is {} only if all misplaced records name it",
+            other.name()
+        ),
+        (_, None) => OTHER_HASHING.to_string(),
     };
 
     Some(format!(

@@ -121,6 +121,7 @@ impl Supervisor {
         if let Err(error) = &outcome {
             // The reader must not continue on a topic whose identity cannot be confirmed.
             let _ = self.stop_reader();
+            self.ends.clear();
             if error.is_fatal() {
                 self.fatal = Some((stored.epoch, error.to_string()));
             }
@@ -293,6 +294,8 @@ impl Supervisor {
     fn publish_progress(&self, stored: &StoredImport) {
         let partition = |&PartitionOffset { partition, next_offset }| {
             let end = self.ends.iter().find(|end| end.partition == partition);
+            // The end of a truncated partition says nothing about the records that remain.
+            let end = end.filter(|end| self.fatal.is_none() || end.next_offset >= next_offset);
             ImportPartitionStatus { partition, next_offset, end_offset: end.map(|end| end.next_offset) }
         };
         let partitions = Vec::from_iter(stored.offsets.iter().map(partition));
