@@ -2,14 +2,14 @@
 
 use super::{
     node::{NodeUrl, URL_VARIABLE},
-    output::{grouped, print_json, print_line},
+    output::{counted, grouped, print_json, print_line},
     rules::api::{cell, parse_response, table},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env,
     process::{Command, ExitCode, Stdio},
 };
@@ -17,7 +17,7 @@ use tollgate_api_http_admin::{health::Health, imports::ImportList};
 use tollgate_client::{ServerAddress, http};
 use tollgate_protocol::http::CellAddress;
 use tollgate_schema::catalog::INTERNAL_PREFIX;
-use tollgate_services::status::{cell::CellStatus, storage::StorageStatus};
+use tollgate_services::status::{cell::CellStatus, reference_data::ReferenceData, storage::StorageStatus};
 
 /// Operate all cells of a deployment, given the URL of any one
 #[derive(Args)]
@@ -31,7 +31,7 @@ enum Action {
     /// Show the state, size, lag and rules of each cell
     ///
     /// Exits with code 1 if a cell is unavailable, an import reports an error, or the cells have different
-    /// rules or maps.
+    /// rules, lists, reference tables or maps.
     Status {
         /// Print the result as one line of JSON
         #[arg(long)]
@@ -70,6 +70,8 @@ struct Summary {
     lag_records: Option<u64>,
     rulesets: BTreeMap<String, String>,
     problems: Vec<String>,
+    #[serde(skip)]
+    reference_data: Option<ReferenceData>,
 }
 
 impl Cells {
@@ -115,6 +117,8 @@ fn status(known: &CellStatus, json: bool) -> Result<ExitCode> {
         summaries.push(summary);
     }
 
+    compare_reference_data(&mut summaries);
+
     if json {
         print_json(&summaries)?;
     } else {
@@ -123,6 +127,27 @@ fn status(known: &CellStatus, json: bool) -> Result<ExitCode> {
 
     let is_healthy = summaries.iter().all(|summary| summary.problems.is_empty());
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Reports the lists and tables that differ from those of the first cell that has responded.
+fn compare_reference_data(cells: &mut [Summary]) {
+    let mut responding = cells.iter_mut().filter_map(|cell| Some((cell.reference_data.take()?, cell)));
+    let Some((expected, first)) = responding.next() else { return };
+
+    for (actual, cell) in responding {
+        for name in BTreeSet::from_iter(expected.summaries.keys().chain(actual.summaries.keys())) {
+            let [ours, theirs] =
+                [&actual, &expected].map(|data| data.summaries.get(name).cloned().unwrap_or_default());
+            if ours.differs_from(&theirs) {
+                cell.problems.push(format!(
+                    "{name} differs from that of cell {}: {} here, {} there",
+                    first.name,
+                    counted(grouped(ours.rows), "row"),
+                    grouped(theirs.rows)
+                ));
+            }
+        }
+    }
 }
 
 impl Summary {
@@ -146,6 +171,8 @@ impl Summary {
             .iter()
             .filter_map(|import| Some(format!("import {}: {}", import.name, import.error.as_ref()?)));
         self.problems.extend(errors);
+
+        self.reference_data = Some(parse_response(&http::get(&node, "/api/v1/status/reference-data")?.body)?);
         Ok(())
     }
 }

@@ -126,8 +126,8 @@ impl Restore {
 
                 if let Some(CellMap { name, ownership, .. }) = &cell {
                     print_line(&format!(
-                        "cell {name} holds {ownership}: stream rows have new offsets, and backups need a new \
-                         location"
+                        "cell {name} holds {ownership}: stream rows have new offsets, backups need a new \
+                         location, and earlier decision totals still include the other keys"
                     ))?;
                 }
 
@@ -138,7 +138,7 @@ impl Restore {
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
                 )?;
-                print_line(&start_advice(data_dir, partitions))?;
+                print_line(&start_advice(data_dir, partitions, self.cell.as_deref())?)?;
             }
         }
 
@@ -188,10 +188,15 @@ fn print_rotation(rotation: &Rotation) -> Result<()> {
     Ok(())
 }
 
-fn start_advice(data_dir: &Path, partitions: u16) -> String {
-    let command = format!("start it with `{} serve --data-dir {}`", program(), data_dir.display());
-    if partitions == Config::default().partitions {
-        return command;
+fn start_advice(data_dir: &Path, partitions: u16, config_file: Option<&Path>) -> Result<String> {
+    let (option, config) = match config_file {
+        Some(file) => (format!(" --config {}", file.display()), Config::load(Some(file))?),
+        None => (String::new(), Config::default()),
+    };
+
+    let command = format!("start it with `{} serve{option} --data-dir {}`", program(), data_dir.display());
+    if partitions == config.partitions {
+        return Ok(command);
     }
-    format!("{command} and `partitions = {partitions}` in the configuration")
+    Ok(format!("{command} and `partitions = {partitions}` in the configuration"))
 }

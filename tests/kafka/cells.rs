@@ -1,6 +1,8 @@
 //! Tests of cells. The source cluster is the Kafka port of another server, and librdkafka chooses the
 //! partitions. Exports need Apache Kafka, and are tested in `tests/compat/export/cells.rs`.
 
+mod operations;
+
 use crate::support::{
     Server, Settings, ad_hoc,
     cells::{Cells, POLICY, TOPIC_PARTITIONS, payment, write_pack},
@@ -67,13 +69,30 @@ fn assert_contains(text: &str, expected: &str) {
     assert!(text.contains(expected), "{expected:?} is not in {text}");
 }
 
+/// Returns a figure of a table's storage status, such as `rows`.
+fn table_status(server: &Server, name: &str, figure: &str) -> Option<i64> {
+    let status = http::get(server.http, "/api/v1/status").unwrap().json();
+    let mut tables = status["storage"]["tables"].as_array().unwrap().iter();
+    tables.find(|table| table["name"] == name).and_then(|table| table[figure].as_i64())
+}
+
 #[test]
 fn four_cells_decide_like_one_server_across_a_split() {
+    check_split(false);
+}
+
+#[test]
+fn split_divides_the_rows_on_disk() {
+    check_split(true);
+}
+
+fn check_split(is_on_disk: bool) {
     const PAYMENTS: i64 = 4000;
 
     let broker = broker(&[("pays", TOPIC_PARTITIONS), ("countries", 3)]);
     let imports = import::section("pays", broker.kafka, "policy = 'shop.pay'")
-        + &import::section("countries", broker.kafka, "table = 'countries'");
+        + &import::section("countries", broker.kafka, "table = 'countries'")
+        + if is_on_disk { "[snapshot]\ninline_bytes = 0\n" } else { "" };
     let single = Server::with(&Settings { dynamic_sections: imports.clone(), ..Settings::default() });
     let mut cells = Cells::by_tenant(&[("ab", "0-3"), ("c", "4-5"), ("d", "6-7")], imports);
 
@@ -99,7 +118,16 @@ fn four_cells_decide_like_one_server_across_a_split() {
         wait_for_offsets(server, "countries", 13);
     }
 
-    produce(&broker, "pays", "murmur2", 0..PAYMENTS / 2);
+    produce(&broker, "pays", "murmur2", 0..PAYMENTS / 3);
+    if is_on_disk {
+        wait_for_all(&cells.servers, "pays", PAYMENTS / 3);
+        let server = &cells.servers[0];
+        server.post_ok("/api/v1/admin/snapshot", &json!({}));
+        for table in ["PAYS", "TOLLGATE_DECISIONS_OF_PAYS", "TOLLGATE_LEDGERS"] {
+            wait::until_true(|| table_status(server, table, "disk_rows") > Some(0)).expect(table);
+        }
+    }
+    produce(&broker, "pays", "murmur2", PAYMENTS / 3..PAYMENTS / 2);
     wait_for_all(&cells.servers, "pays", PAYMENTS / 2);
 
     // Kafka holds the events during the split.
@@ -126,15 +154,18 @@ fn four_cells_decide_like_one_server_across_a_split() {
 
     // The new cells have the decisions of their events, and no others, and have rebuilt their entity copies.
     for (server, size) in cells.servers.iter().zip(sizes) {
-        let rows = |name: &str| {
-            let status = http::get(server.http, "/api/v1/status").unwrap().json();
-            let mut tables = status["storage"]["tables"].as_array().unwrap().iter();
-            tables.find(|table| table["name"] == name).and_then(|table| table["rows"].as_i64())
-        };
+        let rows = |name| table_status(server, name, "rows");
         wait::until_true(|| rows("TOLLGATE_BACKFILLS") == Some(0)).expect("the backfill ends");
         wait::until_true(|| rows("TOLLGATE_DECISIONS_OF_PAYS") == Some(size))
             .expect("each event has a decision");
     }
+
+    // Each penalty is in one cell, although it does not record the tenant.
+    let entries = |server| table_status(server, "TOLLGATE_LEDGERS", "rows").unwrap_or(0);
+    let is_divided =
+        || entries(&single) > 0 && entries(&single) == cells.servers.iter().map(entries).sum::<i64>();
+    wait::until_true(is_divided).expect("no penalty is lost or duplicated");
+
     assert_eq!(programs::run(&mut cells.command("status", &[])).matches("shop ").count(), 4);
 }
 

@@ -60,6 +60,28 @@ pub(crate) fn payment(id: i64) -> Json {
 /// A cell's name and its topic partitions.
 type Entry = (&'static str, &'static str);
 
+/// Replaces the `[cell]` section, which is the last one, of every node of every cell.
+pub(crate) fn write_maps(key: &str, cells: &[(Entry, Vec<&Server>)]) {
+    let entry = |((name, partitions), nodes): &(Entry, Vec<&Server>)| {
+        let urls = Vec::from_iter(nodes.iter().map(|node| format!("http://{}", node.http)));
+        format!("[[cell.map]]\nname = '{name}'\nurls = {urls:?}\npartitions = '{partitions}'\n")
+    };
+    let map = String::from_iter(cells.iter().map(entry));
+
+    for ((name, _), nodes) in cells {
+        let cell = format!(
+            "[cell]\nname = '{name}'\nkey = '{key}'\npartitioner = 'murmur2'\n\
+             topic_partitions = {TOPIC_PARTITIONS}\n"
+        );
+        for node in nodes {
+            let file = node.data_directory().with_file_name("tollgate.toml");
+            let config = fs::read_to_string(&file).unwrap();
+            let config = config.split("[cell]").next().unwrap();
+            fs::write(file, format!("{config}{cell}{map}")).unwrap();
+        }
+    }
+}
+
 /// Cells whose producers use the partitioner of the Java client.
 pub(crate) struct Cells {
     key: &'static str,
@@ -83,26 +105,9 @@ impl Cells {
         Cells::start("tenant", entries, settings)
     }
 
-    /// Replaces the `[cell]` section, which is the last one, of every server.
     fn write_maps(&self) {
-        let entry = |((name, partitions), server): (&Entry, &Server)| {
-            format!(
-                "[[cell.map]]\nname = '{name}'\nurls = ['http://{}']\npartitions = '{partitions}'\n",
-                server.http
-            )
-        };
-        let map = String::from_iter(self.entries.iter().zip(&self.servers).map(entry));
-
-        for ((name, _), server) in self.entries.iter().zip(&self.servers) {
-            let file = server.data_directory().with_file_name("tollgate.toml");
-            let config = fs::read_to_string(&file).unwrap();
-            let config = config.split("[cell]").next().unwrap();
-            let cell = format!(
-                "[cell]\nname = '{name}'\nkey = '{}'\npartitioner = 'murmur2'\ntopic_partitions = {TOPIC_PARTITIONS}\n",
-                self.key
-            );
-            fs::write(file, format!("{config}{cell}{map}")).unwrap();
-        }
+        let cells = self.entries.iter().zip(&self.servers).map(|(entry, server)| (*entry, vec![server]));
+        write_maps(self.key, &Vec::from_iter(cells));
     }
 
     fn restart(&mut self) {
@@ -127,7 +132,7 @@ impl Cells {
         self.write_maps();
 
         for server in self.servers.iter().rev().take(halves.len()) {
-            programs::run(&mut server.command(&[
+            let output = programs::run(&mut server.command(&[
                 "restore",
                 location,
                 "--data-dir",
@@ -135,6 +140,7 @@ impl Cells {
                 "--cell",
                 "tollgate.toml",
             ]));
+            assert!(output.contains("serve --config tollgate.toml --data-dir data`\n"), "{output}");
         }
         self.restart();
     }

@@ -36,6 +36,7 @@ use tollgate_rules::{
             EntryState, HolderStatement, Holding, LedgerAddPoints, LedgerAppeals, LedgerDispute,
             LedgerStatement, PendingAppeals,
         },
+        lists::EntryText,
         suppression::{Suppress, SuppressionList, SuppressionReceipt, SuppressionsList},
     },
 };
@@ -198,6 +199,10 @@ pub struct NewLedgerEntry {
     /// The entry's lifetime, such as `7d`. The default is the ledger's.
     #[schema(value_type = Option<String>)]
     pub lasts: Option<DurationArg>,
+    /// In a cell, the holder's value of the cell key. It is required if the holder lies within that key, and
+    /// the cell finds none of its events.
+    #[schema(value_type = Option<String>)]
+    pub within: Option<EntryText>,
     pub reason: Option<String>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
@@ -228,8 +233,16 @@ async fn add_ledger_entry(
     let duration_us = entry.lasts.map(|lasts| lasts.0);
     let reason = entry.reason;
     let author = author_of(&caller, entry.author);
-    let call =
-        |holding| LedgerAddPoints { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
+    let within = entry.within.map(|key| key.0);
+    let call = |holding| LedgerAddPoints {
+        holding,
+        within,
+        points,
+        lasts_us: duration_us,
+        reason,
+        author,
+        idempotency_key,
+    };
     run_holding_call(node, &caller, holding, call).await
 }
 
@@ -239,6 +252,10 @@ async fn add_ledger_entry(
 pub struct LedgerDisputeRequest {
     /// The entry ID. The default is all active or appealed entries.
     pub entry: Option<String>,
+    /// In a cell, the holder's value of the cell key. It is required if the holder lies within that key, and
+    /// the cell finds none of its events.
+    #[schema(value_type = Option<String>)]
+    pub within: Option<EntryText>,
     pub reason: Option<String>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
@@ -306,8 +323,10 @@ async fn dispute(
     JsonBody(dispute): JsonBody<LedgerDisputeRequest>,
     state: EntryState,
 ) -> Result<Json<HolderStatement>> {
-    let LedgerDisputeRequest { entry, reason, author } = dispute;
-    let call = |holding| LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) };
+    let LedgerDisputeRequest { entry, within, reason, author } = dispute;
+    let within = within.map(|key| key.0);
+    let call =
+        |holding| LedgerDispute { holding, within, entry, state, reason, author: author_of(&caller, author) };
     run_holding_call(node, &caller, holding, call).await
 }
 
@@ -317,6 +336,10 @@ async fn dispute(
 pub struct SuppressionRequest {
     /// The key of the policy's first entity.
     pub holder: String,
+    /// In a cell, the holder's value of the cell key. It is required if the holder lies within that key, and
+    /// the cell finds none of its events.
+    #[schema(value_type = Option<String>)]
+    pub within: Option<EntryText>,
     /// The rules to suppress. The default is all suppressible rules.
     #[serde(default)]
     pub rules: Vec<String>,
@@ -371,14 +394,24 @@ async fn suppress_rules(
     Path(policy): Path<PolicyName>,
     JsonBody(request): JsonBody<SuppressionRequest>,
 ) -> Result<Json<SuppressionReceipt>> {
-    let SuppressionRequest { holder, mut rules, lasts: DurationArg(duration_us), reason, author } = request;
+    let SuppressionRequest { holder, within, mut rules, lasts: DurationArg(duration_us), reason, author } =
+        request;
     authorize_key_lookup(&node, &caller, &policy)?;
     rules.sort_unstable();
     rules.dedup();
 
+    let within = within.map(|key| key.0);
     run_call(
         node,
-        Suppress { policy, holder, rules, lasts_us: duration_us, reason, author: author_of(&caller, author) },
+        Suppress {
+            policy,
+            holder,
+            within,
+            rules,
+            lasts_us: duration_us,
+            reason,
+            author: author_of(&caller, author),
+        },
     )
     .await
 }

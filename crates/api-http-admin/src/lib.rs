@@ -28,6 +28,7 @@ mod pack_edits;
 mod pack_tools;
 pub mod packs;
 pub mod recovering;
+mod reference_data;
 pub mod session;
 mod status;
 pub mod versions;
@@ -53,6 +54,7 @@ pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Ar
     table.add(context, cases::routes());
     table.add(context, casework::routes());
     table.add(context, comments::routes());
+    table.add(context, reference_data::routes());
     table.add(context, session::routes());
     table.add(context, accounts::routes());
     table.add(context, api_keys::routes());

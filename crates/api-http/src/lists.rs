@@ -137,6 +137,9 @@ pub struct ListChangeResult {
     pub put: usize,
     /// The number of entries removed.
     pub removed: i64,
+    /// The name of this cell, if it is one. The change must be repeated in the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cell: Option<String>,
 }
 
 /// Add or remove list entries
@@ -194,5 +197,6 @@ async fn change_list(
     let count = put.len();
     let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
     let removed = system::call(&context.router, None, ListChange { list, put, remove }).await?;
-    Ok(Json(ListChangeResult { put: count, removed }))
+    let cell = context.router.ring().cell().map(|cell| cell.name.clone());
+    Ok(Json(ListChangeResult { put: count, removed, cell }))
 }

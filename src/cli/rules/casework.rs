@@ -14,6 +14,7 @@ use tollgate_rules::{
     model::ReviewState,
     runtime::{
         ledgers::{HolderStatement, PendingAppeals},
+        lists::EntryText,
         suppression::{SuppressionList, SuppressionReceipt},
     },
 };
@@ -34,6 +35,8 @@ pub(super) enum Casework {
         /// Suppress only this rule; can be repeated
         #[arg(long)]
         rule: Vec<String>,
+        #[command(flatten)]
+        within: Within,
         #[command(flatten)]
         attribution: Attribution,
     },
@@ -82,6 +85,20 @@ pub(super) struct Policy {
     pub(super) api: Api,
 }
 
+#[derive(Args)]
+pub(super) struct Within {
+    /// In a cell, the entity's value of the cell key, such as its tenant; needed if the cell finds none of
+    /// its events
+    #[arg(long, value_name = "KEY")]
+    within: Option<String>,
+}
+
+impl Within {
+    fn key(self) -> Option<EntryText> {
+        self.within.map(EntryText)
+    }
+}
+
 #[derive(Subcommand)]
 pub(super) enum Ledger {
     /// Show an entity's balance and ledger entries
@@ -96,6 +113,8 @@ pub(super) enum Ledger {
         /// Lifetime of the entry, such as 7d [default: the ledger's setting]
         #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse_us)]
         lasts: Option<i64>,
+        #[command(flatten)]
+        within: Within,
         #[command(flatten)]
         attribution: Attribution,
     },
@@ -134,6 +153,8 @@ pub(super) struct Dispute {
     /// Apply only to the entry with this ID
     #[arg(long)]
     entry: Option<String>,
+    #[command(flatten)]
+    within: Within,
     #[command(flatten)]
     attribution: Attribution,
 }
@@ -181,9 +202,17 @@ pub(super) struct ReviewStep {
 impl Casework {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
-            Casework::Suppress { policy: Policy { policy, api }, holder, lasts, rule, attribution } => {
+            Casework::Suppress {
+                policy: Policy { policy, api },
+                holder,
+                lasts,
+                rule,
+                within,
+                attribution,
+            } => {
                 let body = SuppressionRequest {
                     holder,
+                    within: within.key(),
                     rules: rule,
                     lasts: DurationArg(lasts),
                     author: attribution.author(),
@@ -226,10 +255,17 @@ impl Ledger {
                 api.print(&api.get(&ledger.ledger_path(&[&holder]))?, statement)
             }
             Ledger::Appeals { ledger, api } => api.print(&api.get(&ledger.ledger_path(&[]))?, appeals),
-            Ledger::AddEntry { holding: Holding { ledger, holder, api }, points, lasts, attribution } => {
+            Ledger::AddEntry {
+                holding: Holding { ledger, holder, api },
+                points,
+                lasts,
+                within,
+                attribution,
+            } => {
                 let entry = NewLedgerEntry {
                     points,
                     lasts: lasts.map(DurationArg),
+                    within: within.key(),
                     author: attribution.author(),
                     reason: attribution.reason,
                 };
@@ -244,8 +280,13 @@ impl Ledger {
 
 impl Dispute {
     fn run(self, action: &str) -> Result<ExitCode> {
-        let Dispute { holding: Holding { ledger, holder, api }, entry, attribution } = self;
-        let body = LedgerDisputeRequest { entry, author: attribution.author(), reason: attribution.reason };
+        let Dispute { holding: Holding { ledger, holder, api }, entry, within, attribution } = self;
+        let body = LedgerDisputeRequest {
+            entry,
+            within: within.key(),
+            author: attribution.author(),
+            reason: attribution.reason,
+        };
         api.print(&api.post(&ledger.ledger_path(&[&holder, action]), &body)?, statement)
     }
 }
@@ -380,6 +421,10 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
 
     for node in &result.left_on_nodes {
         text += &format!("node {node} is unreachable and will rewrite its files when it rejoins\n");
+    }
+
+    if let Some(name) = &result.cell {
+        text += &format!("this covers only cell {}; `tollgate cells run` erases in all cells\n", cell(name));
     }
 
     text + if result.are_files_replaced {

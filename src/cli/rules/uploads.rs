@@ -194,6 +194,7 @@ impl List {
         let author = self.attribution.author().map(|author| author.0);
         let count_key = if self.remove { "removed" } else { "put" };
         let mut count = 0;
+        let mut scope = String::new();
 
         let mut send = |entries: Vec<&str>| {
             let mut request = ListChangeRequest::default();
@@ -214,6 +215,9 @@ impl List {
 
             let result: ListChangeResult = self.api.post(&path(&["lists", &self.list]), &request)?;
             count += if self.remove { result.removed } else { result.put as i64 };
+            if let Some(name) = result.cell {
+                scope = format!(" in cell {} only; `tollgate cells run` changes all cells", cell(&name));
+            }
             Ok(())
         };
 
@@ -227,6 +231,6 @@ impl List {
             }
             None => send(self.entries.iter().map(String::as_str).collect()),
         }?;
-        self.api.print(&json!({ count_key: count }), |_| format!("{}: {count} {count_key}", self.list))
+        self.api.print(&json!({ count_key: count }), |_| format!("{}: {count} {count_key}{scope}", self.list))
     }
 }

@@ -125,7 +125,7 @@ pub(super) struct EntityListResult {
     removed: i64,
     /// The affected policies, as `pack.policy`.
     policies: Vec<String>,
-    /// The entities that did not get the requested status, because another entry still matches them.
+    /// The limits of the change, such as entities that another entry still matches.
     warnings: Vec<String>,
 }
 
@@ -322,6 +322,10 @@ async fn apply(
         request.entities.iter().map(|entity| (&*entity.entity_type, &*entity.key.0)).collect();
     let mut warnings =
         directory.hidden_warnings(|source| entities.iter().any(|(name, _)| *name == source.name()));
+    if let Some(cell) = directory.context.router.ring().cell() {
+        warnings.insert(format!("Only cell {} has this change. Repeat it in the other cells.", cell.name));
+    }
+
     let listings = read(directory, &entities).await?;
     for ((entity_type, key), (status, lists)) in entities.iter().zip(listings) {
         let state = match status {

@@ -90,7 +90,7 @@ function Route({ url, name, path }) {
 
 function CellNotice({ name }) {
   return html`<${Notice} title="Cell ${name}.">
-    Figures, searches and changes cover only the keys of this cell.
+    Figures, searches and changes cover only this cell. Repeat changes to rules and lists in every cell.
   <//>`;
 }
 

@@ -171,9 +171,12 @@ impl Mover<'_> {
 
     fn ledgers(&mut self, homes: &Homes) -> Result<()> {
         let active = SystemTables::new(self.catalog).table_id(TollgateActiveLedgers::ID);
+        let _models = stored_models::load(self.sources[0]);
+        let policies = CompiledCatalog::from(self.sources[0].catalog().clone()).policies();
+
         self.each_row(LEDGERS, |mover, table, source, row| {
             let entry = TollgateLedgersRef::from(row);
-            if !mover.keeps_holder(homes, entry.ledger(), entry.holder()) {
+            if !mover.keeps_holder(homes, &policies, &entry) {
                 return Ok(());
             }
 

@@ -5,9 +5,17 @@
 
 use super::{Mover, homes::Homes};
 use anyhow::{Result, ensure};
-use tollgate_procedures::builtin::{cell, tables::TollgateImportsRef};
+use tollgate_procedures::builtin::{
+    cell,
+    tables::{TollgateImportsRef, TollgateLedgersRef},
+};
 use tollgate_registry::stored_models;
-use tollgate_rules::{CompiledCatalog, deploy::cells, runtime::stored_decision::DecisionHeader};
+use tollgate_rules::{
+    CompiledCatalog,
+    deploy::cells,
+    model::Policies,
+    runtime::{ownership::NestedHolders, stored_decision::DecisionHeader},
+};
 use tollgate_schema::{
     catalog::TableDef,
     cell::{Ownership, key_column},
@@ -89,13 +97,26 @@ impl Mover<'_> {
         Ok(self.owns(homes.cell_key_of_decision(&header, &map.ownership.key)).unwrap_or(true))
     }
 
-    /// Returns whether to keep a ledger entry. It does not record the cell key of an entity that is within
-    /// one.
-    pub(super) fn keeps_holder(&mut self, homes: &Homes, ledger: &str, holder: &str) -> bool {
-        let key = self.ring.cell().filter(|map| homes.is_held_by(ledger, &map.ownership.key));
-        let is_owned = self.owns(key.map(|_| holder.into()));
+    /// Returns whether to keep a ledger entry. If its holder lies within the cell key, only an event of the
+    /// holder reveals that key.
+    pub(super) fn keeps_holder(
+        &mut self,
+        homes: &Homes,
+        policies: &Policies,
+        entry: &TollgateLedgersRef<'_>,
+    ) -> bool {
+        let Some(map) = self.ring.cell() else { return true };
+        let key = &map.ownership.key;
+        let value = if homes.is_held_by(entry.ledger(), key) {
+            Some(entry.holder().into())
+        } else {
+            let holders = NestedHolders::find(policies, self.old_ring, key, entry.ledger());
+            holders.and_then(|holders| holders.cell_key_of(self.sources, entry.holder()))
+        };
+
+        let is_owned = self.owns(value);
         self.warn(
-            "ledger entries that every new cell keeps, because they have no cell key",
+            "ledger entries that every new cell keeps, because no index finds an event of their holder",
             is_owned.is_none().into(),
         );
         is_owned.unwrap_or(true)

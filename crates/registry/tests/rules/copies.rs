@@ -344,6 +344,7 @@ fn ledger_entries_follow_a_key_type_change() {
     let give = |database: &mut Database, shop: i64, points: u32| {
         let reward = LedgerAddPoints {
             holding: holding(shop),
+            within: None,
             points,
             lasts_us: None,
             reason: None,
@@ -368,6 +369,7 @@ fn ledger_entries_follow_a_key_type_change() {
         if shop < 8 {
             let dispute = LedgerDispute {
                 holding: holding(shop),
+                within: None,
                 entry: None,
                 state: EntryState::Revoked,
                 reason: None,

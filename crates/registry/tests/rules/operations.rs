@@ -103,6 +103,7 @@ impl Harness {
     fn dispute(&mut self, holder: &str, state: EntryState) -> Result<HolderStatement, Abort> {
         self.0.call_system(&LedgerDispute {
             holding: heat(holder),
+            within: None,
             entry: None,
             state,
             reason: None,
@@ -116,6 +117,7 @@ impl Harness {
         self.0.call_system(&Suppress {
             policy: spends(),
             holder,
+            within: None,
             rules,
             lasts_us: 90 * MINUTE_US,
             reason: None,
@@ -183,6 +185,7 @@ impl Harness {
                 10 if with_feedback => {
                     let _ = self.0.call_system(&LedgerAddPoints {
                         holding: heat(&wallet),
+                        within: None,
                         points: 5,
                         lasts_us: Some(DAY_US),
                         reason: None,
@@ -574,6 +577,7 @@ fn new_daily_limit_counts_entries_that_have_expired() {
     let mut harness = Harness::new(&wallet_with(&[]));
     let call = LedgerAddPoints {
         holding: heat("w"),
+        within: None,
         points: 40,
         lasts_us: Some(60_000_000),
         reason: None,
@@ -599,6 +603,7 @@ fn revoked_points_do_not_count_toward_the_daily_limit() {
         let points = 40;
         let call = LedgerAddPoints {
             holding,
+            within: None,
             points,
             lasts_us: None,
             reason: None,
@@ -770,6 +775,7 @@ fn short_penalty_at_the_cap_does_not_displace_a_long_one() {
             .0
             .call_system(&LedgerAddPoints {
                 holding: heat("w"),
+                within: None,
                 points,
                 lasts_us,
                 reason: None,

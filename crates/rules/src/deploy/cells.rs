@@ -26,19 +26,10 @@ pub struct Disqualified {
 ///
 /// Names each table, entity and rule that prevents it.
 pub fn check(catalog: &Catalog, policies: &Policies, key: &str) -> Result<(), Disqualified> {
-    let versions =
-        policies.iter().flat_map(|policy| policy.with_follow_ups().chain(policy.shadow.as_deref()));
-    let versions = Vec::from_iter(versions);
-    let written = versions.iter().flat_map(|rules| {
-        rules.logic.side_effects().filter_map(|effect| match effect {
-            SideEffect::Set { entity, .. } => rules.sources.entities[*entity].row,
-            _ => None,
-        })
-    });
-    let checker = Checker { catalog, key, written: written.collect() };
+    let checker = Checker { catalog, key, written: written_tables(policies) };
 
     let mut reasons = checker.table_problems();
-    for rules in versions {
+    for rules in versions(policies) {
         for problem in checker.policy_problems(rules) {
             let reason = format!("policy {}: {problem}", rules.id.full_name);
             if !reasons.contains(&reason) {
@@ -48,6 +39,21 @@ pub fn check(catalog: &Catalog, policies: &Policies, key: &str) -> Result<(), Di
     }
 
     Disqualified::unless_empty(key, reasons)
+}
+
+fn versions(policies: &Policies) -> impl Iterator<Item = &Policy> {
+    policies.iter().flat_map(|policy| policy.with_follow_ups().chain(policy.shadow.as_deref()))
+}
+
+/// Returns the tables in which rules set columns.
+pub fn written_tables(policies: &Policies) -> BTreeSet<TableId> {
+    let written = versions(policies).flat_map(|rules| {
+        rules.logic.side_effects().filter_map(|effect| match effect {
+            SideEffect::Set { entity, .. } => rules.sources.entities[*entity].row,
+            _ => None,
+        })
+    });
+    written.collect()
 }
 
 /// Checks that a schema change leaves the divided tables divided.

@@ -9,6 +9,7 @@
 
 use super::{
     buffers::with_key,
+    ownership::{Purpose, check_holder},
     routing::key_footprint,
     stored_decision::IdentifiedDecision,
     system_tables::{IndexKey, Partitions, find_by_id, id_of, random_id},
@@ -470,6 +471,8 @@ system_call! {
     /// Adds a manual entry and returns the holder's statement.
     LedgerAddPoints("@LedgerGive") -> HolderStatement {
         holding: Holding,
+        /// The holder's cell key, for an entity that lies within it.
+        within: Option<String>,
         points: u32,
         /// The entry's lifetime. Defaults to the ledger's.
         lasts_us: Option<i64>,
@@ -484,6 +487,8 @@ system_call! {
     /// Appeals, upholds or revokes entries, and returns the holder's statement.
     LedgerDispute("@LedgerDispute") -> HolderStatement {
         holding: Holding,
+        /// The holder's cell key, for an entity that lies within it.
+        within: Option<String>,
         /// The entry ID, or `None` for all active or appealed entries.
         entry: Option<String>,
         state: EntryState,
@@ -513,6 +518,7 @@ impl Holding {
         &self,
         policies: &Policies,
         tx: &mut MultiTx<'_>,
+        purpose: Purpose<'_>,
         work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
     ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
@@ -520,6 +526,11 @@ impl Holding {
         // Parsing the key gives it the spelling under which rules store entries.
         let key = entity.owned_key(tx.ring(), &self.holder)?;
         let holder = key.to_string();
+
+        let is_empty = |tx: &Tx<'_>| ledger.history(tx.store(), &holder).next().is_none();
+        if matches!(purpose, Purpose::Write { .. }) || is_empty(&tx.partition_of(key.clone())) {
+            check_holder(policies, tx, (&ledger.full_name, &holder), purpose)?;
+        }
 
         let mut tx = tx.partition_of(key);
         work(&mut tx, ledger, &holder)?;
@@ -532,7 +543,7 @@ pub(crate) fn statement(
     tx: &mut MultiTx<'_>,
     call: LedgerStatement,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |_, _, _| Ok(()))
+    call.holding.change(policies, tx, Purpose::EmptyRead, |_, _, _| Ok(()))
 }
 
 pub(crate) fn appeals(
@@ -563,7 +574,8 @@ pub(crate) fn add_points(
     tx: &mut MultiTx<'_>,
     call: LedgerAddPoints,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |tx, ledger, holder| {
+    let purpose = Purpose::Write { within: call.within.as_deref() };
+    call.holding.change(policies, tx, purpose, |tx, ledger, holder| {
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
             let hash = |part: serde_json::Value| decision_id(&ledger.full_name, &part.to_string());
@@ -621,7 +633,8 @@ pub(crate) fn dispute(
         Revoked => (&[Given, Appealed, Upheld], "the entry is already revoked"),
     };
 
-    call.holding.change(policies, tx, |tx, ledger, holder| {
+    let purpose = Purpose::Write { within: call.within.as_deref() };
+    call.holding.change(policies, tx, purpose, |tx, ledger, holder| {
         let now_us = tx.now_us();
         let mut has_selected = false;
         let mut ids = Vec::new();

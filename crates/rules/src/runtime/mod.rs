@@ -28,6 +28,7 @@ pub mod notifications;
 pub mod orphans;
 pub mod output_rows;
 mod overflow;
+pub mod ownership;
 pub mod precedence;
 pub mod retention;
 pub mod routing;

@@ -3,6 +3,7 @@
 
 use super::{
     ledgers::{self, NewEntry},
+    ownership::{Purpose, check_holder},
     system_tables::random_id,
 };
 use crate::model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, json_message, with_text_of};
@@ -23,6 +24,8 @@ system_call! {
     Suppress("@Suppress") -> SuppressionReceipt {
         policy: PolicyName,
         holder: String,
+        /// The holder's cell key, for an entity that lies within it.
+        within: Option<String>,
         /// The rules to suppress. If empty, all suppressible rules are suppressed.
         rules: Vec<String>,
         lasts_us: i64,
@@ -175,8 +178,10 @@ pub(crate) fn suppress(
 
     let key = entity.owned_key(tx.ring(), &call.holder)?;
     let holder = &key.to_string();
-    let mut tx = tx.partition_of(key);
     let ledger = &policy.sources.suppressions;
+    check_holder(policies, tx, (ledger, holder), Purpose::Write { within: call.within.as_deref() })?;
+
+    let mut tx = tx.partition_of(key);
     let lasts_us = call.lasts_us;
     let reason = call.reason.as_deref();
     let author = call.author.as_deref();

@@ -13,6 +13,7 @@ pub mod historical_packs;
 pub mod identity;
 pub mod imports;
 pub mod node_status;
+pub mod reference_data;
 pub mod service;
 pub(crate) mod snapshot_cache;
 pub mod storage;

@@ -52,6 +52,9 @@ pub struct ErasureResult {
     pub are_files_replaced: bool,
     /// The nodes that are down, which replace their files when they rejoin.
     pub left_on_nodes: Vec<String>,
+    /// The name of this cell, if it is one. The erasure must be repeated in the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cell: Option<String>,
 }
 
 impl Job {
@@ -84,6 +87,7 @@ impl Job {
                     left_in_audit_trail: in_audit_log,
                     are_files_replaced: left_on_nodes.is_some(),
                     left_on_nodes: left_on_nodes.unwrap_or_default(),
+                    cell: self.service.router.ring().cell().map(|cell| cell.name.clone()),
                 });
             }
         }
