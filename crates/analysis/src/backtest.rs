@@ -595,8 +595,8 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra week,
-    /// for which a paused import can hold them on the server.
+    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra
+    /// week, for which a paused import can hold them on the server.
     fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
         const ROWS_MAX: usize = 1000;
 

@@ -1,7 +1,7 @@
 //! Keeps delayed rules and scheduled policies in step with imports.
 //!
-//! A rule that runs before the imports have reached its time would miss events, so it waits for them. In turn,
-//! the slowest import waits for the timers that are due before its next record, so that the events of a
+//! A rule that runs before the imports have reached its time would miss events, so it waits for them. In
+//! turn, the slowest import waits for the timers that are due before its next record, so that the events of a
 //! backlog see their side effects.
 
 use parking_lot::Mutex;
@@ -71,8 +71,8 @@ impl ImportClocks {
         ImportClocks { imports: imports.collect(), release: Mutex::default(), advanced: Notify::new() }
     }
 
-    /// Returns the time before which `policies` have received all their events. Without imports, it is the end
-    /// of time.
+    /// Returns the time before which `policies` have received all their events. Without imports, it is the
+    /// end of time.
     pub(super) fn reached_us(&self, policies: &[Arc<Policy>]) -> i64 {
         let feeding = self.imports.iter().filter(|import| import.feeds(policies));
         feeding.map(|import| import.reached_us.load(SeqCst)).min().unwrap_or(i64::MAX)
