@@ -313,19 +313,80 @@ fn entries_and_delayed_rules_wait_for_records_that_arrive_late() {
 }
 
 #[test]
-fn entries_follow_the_time_of_old_events_in_new_records() {
+fn entries_follow_the_time_of_replayed_events_in_new_records() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     setup.send_rounds(now_ms() - HOUR_MS, 0..5, 4, true);
 
     setup.server.restart();
-    setup.deploy(LASTING);
+    setup.deploy(&LASTING.replace("\"event\" }", "\"replay\" }"));
     setup.assert_lasting_actions(4);
+}
+
+#[test]
+fn backdating_a_live_event_evades_no_entry() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(LASTING);
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+
+    // Card 1 backdates its offense, and card 2 its next payment.
+    for (id, card, shop, age_ms) in [(1, 1, 1, HOUR_MS), (2, 1, 0, 0), (3, 2, 2, 0), (4, 2, 0, HOUR_MS)] {
+        setup.send("pays", 0, now_ms(), ("", payment(id, card, shop, now_ms() - age_ms)));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 4);
+    assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), ["PASS", "WATCHED", "PASS", "LISTED"]);
+}
+
+#[test]
+fn backlog_does_not_see_entries_from_its_future() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(&format!("{LASTING}\nhttp.path = '/api/v1/pay'"));
+    for card in 1..4 {
+        setup.server.post_ok("/api/v1/pay", &payment(-card, card, card, now_ms()));
+
+        let at_ms = now_ms() - HOUR_MS;
+        setup.send("pays", 0, at_ms, ("", payment(card, card, 0, at_ms)));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 3);
+    assert_eq!(setup.rows("SELECT action FROM pays"), ["PASS"; 6]);
+}
+
+#[test]
+fn backlogs_of_one_pack_advance_together() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'"), ("more", "policy = 'shop.pay'")]);
+
+    // Each card is listed twice in one topic, and pays within and after the first listing in the other.
+    let start_ms = now_ms() - HOUR_MS;
+    let steps = [("more", 2, 0), ("pays", 0, 1), ("pays", 0, 20), ("more", 2, 30)];
+    for (step, (topic, shop, minute)) in (0..).zip(steps) {
+        for card in 0..10 {
+            let at_ms = start_ms + minute * 60_000;
+            setup.send(topic, (card % 3) as i32, at_ms, ("", payment(card * 4 + step, card, shop, at_ms)));
+        }
+    }
+    setup.source.flush();
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    for name in ["pays", "more"] {
+        wait_for_offsets(&setup.server, name, 20);
+    }
+    assert_eq!(
+        setup.rows("SELECT action FROM pays ORDER BY id"),
+        ["PASS", "LISTED", "PASS", "PASS"].repeat(10)
+    );
 }
 
 #[test]
 fn paused_import_holds_back_expiry_delayed_rules_and_schedules() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     setup.server.restart();
+    wait_for_state(&setup.server, "pays", "waiting");
     run_cli(&setup.server, &["import", "pause", "pays"]);
 
     let policy = LASTING.replace("after = \"15m\"", "after = \"1s\"") + "\nhttp.path = '/api/v1/pay'";
@@ -349,13 +410,15 @@ fn paused_import_holds_back_expiry_delayed_rules_and_schedules() {
     wait::until_true(|| now_ms() > at_ms + 6_000).expect("the records become a backlog");
     assert_eq!(setup.rows("SELECT level FROM tags"), ["0"]);
 
+    setup.send("pays", 0, now_ms(), ("", payment(4, 1, 0, now_ms())));
+    setup.source.flush();
     run_cli(&setup.server, &["import", "resume", "pays"]);
     wait::until_true(|| setup.rows("SELECT level FROM tags") == ["7"]).expect("the schedule runs");
     assert_eq!(setup.rows("SELECT action FROM pays WHERE id = 3"), ["LISTED"]);
 
-    let is_tagged =
-        || run_cli(&setup.server, &["rules", "ledger", "show", "shop.idle", "1"]).contains("left");
-    wait::until_true(is_tagged).expect("the delayed rule sees the second payment");
+    // The delayed rule has seen the second payment, and has run before the live one.
+    wait_for_offsets(&setup.server, "pays", 3);
+    assert_eq!(setup.rows("SELECT action FROM pays WHERE id = 4"), ["IDLE"]);
 }
 
 #[test]

@@ -221,7 +221,7 @@ impl Sandbox {
                 let mark = self.store.mark();
                 self.restore_rows(policy, decision);
 
-                let as_of_us = decision.backlog_us().unwrap_or(now_us);
+                let as_of_us = decision.extras.backlog_us.unwrap_or(now_us);
                 let stores = Stores::without_transaction(&self.store, &[], as_of_us);
                 let mut inputs = StoreInputs::new(sources, stores, event);
                 inputs.hide_later_labels(labels);
@@ -301,7 +301,7 @@ impl Sandbox {
             }
 
             if let Some(hits) = hits {
-                partitions.backlog_us = decided.decision.backlog_us();
+                partitions.backlog_us = decided.decision.extras.backlog_us;
                 side_effects::apply(policy, partitions, decided, hits)?;
             }
             Ok(())

@@ -26,7 +26,7 @@ pub struct ImportConfig {
     pub format: ImportFormat,
     /// The position at which the first run starts.
     pub start: Position,
-    /// The imports of tables, lists and labels that are applied in timestamp order with this one.
+    /// The other imports that are applied in timestamp order with this one.
     pub after: Vec<String>,
     /// The consumer group to which offsets are reported. If empty, it derives from the name.
     pub group: String,
@@ -222,16 +222,13 @@ pub(crate) fn check(imports: &[ImportConfig]) -> Result<(), InvalidSetting> {
     }
 
     // These restrictions keep imports from deadlocking.
-    let is_input = |name: &String| {
-        let mut named = imports.iter().filter(|other| other.name == *name);
-        named.any(|other| !other.target().takes_events())
-    };
     for import in imports.iter().filter(|import| !import.after.is_empty()) {
+        let is_other =
+            |name: &String| *name != import.name && imports.iter().any(|other| other.name == *name);
         require!(
             ["import.after"],
-            import.target().takes_events() && import.after.iter().all(is_input),
-            "import {}: after applies to an import with a policy or procedure, and must name imports with a \
-             table, a list or labels",
+            import.target().takes_events() && import.after.iter().all(is_other),
+            "import {}: after applies to an import with a policy or procedure, and must name other imports",
             import.name
         );
     }
@@ -268,7 +265,7 @@ mod tests {
             (format!("{IMPORT}list = 'l'"), "exactly one of"),
             (format!("{IMPORT}start = 'first'"), "expected earliest, latest or a time"),
             (format!("{IMPORT}properties = {{ 'auto.offset.reset' = 'latest' }}"), "use `start`"),
-            (format!("{IMPORT}after = ['i']"), "must name imports with a table, a list or labels"),
+            (format!("{IMPORT}after = ['i']"), "must name other imports"),
             (format!("{IMPORT}{IMPORT}"), "duplicate import i"),
         ] {
             let error = Config::parse(&text).unwrap_err().to_string();

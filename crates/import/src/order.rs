@@ -2,7 +2,8 @@
 //! labels of their own time.
 //!
 //! Each import publishes a clock, and applies only the records that are at most a given *lead* ahead of the
-//! clocks of its peers. The leads along any cycle of imports have a positive sum, so they cannot deadlock.
+//! clocks of its peers. The leads along any cycle of imports have a positive sum, or are all zero, so they
+//! cannot deadlock.
 //! That sum is also the least progress per turn, which bounds the number of commits that a backlog takes.
 
 use crate::merge::BACKLOG_AGE_MS;
@@ -25,10 +26,10 @@ const LABEL_MARGIN_MS: i64 = 1_000;
 /// The time by which two imports that wait for each other may differ from timestamp order.
 const SLACK_MS: i64 = 1_000;
 
-/// The age above which an event waits for the labels of its policy, even without `after`.
-const LABELED_AGE_MS: i64 = 60_000;
+/// The age above which an event waits for its labels and for related events, even without `after`.
+const ORDERED_AGE_MS: i64 = 60_000;
 
-/// The time for which a new reader expects such an import of labels to start too.
+/// The time for which a new reader expects the imports of those to start too.
 const STARTUP_MS: i64 = 10_000;
 
 /// The amount by which a topic's timestamps trail the arrival of its records, as with a mirror or a replay.
@@ -88,6 +89,17 @@ fn has_labels_in(import: &ImportConfig, other: &ImportConfig) -> bool {
     }
 }
 
+/// Returns whether two imports decide events that may affect each other.
+fn shares_events(import: &ImportConfig, other: &ImportConfig) -> bool {
+    let is_related = match (import.target(), other.target()) {
+        (ImportTarget::Policy(first), ImportTarget::Policy(second)) => {
+            first.split('.').next() == second.split('.').next()
+        }
+        (first, second) => first.takes_events() && second.takes_events(),
+    };
+    is_related && import.name != other.name
+}
+
 /// Returns how far `import` may be ahead of `other`, or `None` if it does not wait for it.
 fn lead_ms(import: &ImportConfig, other: &ImportConfig) -> Option<i64> {
     let is_after = import.after.contains(&other.name);
@@ -101,7 +113,7 @@ fn lead_ms(import: &ImportConfig, other: &ImportConfig) -> Option<i64> {
             Some(LABEL_MARGIN_MS + SLACK_MS)
         }
         _ if is_after => Some(0),
-        _ => other.after.contains(&import.name).then_some(SLACK_MS),
+        _ => (other.after.contains(&import.name) || shares_events(import, other)).then_some(SLACK_MS),
     }
 }
 
@@ -118,9 +130,10 @@ impl Peer {
 impl Peers {
     pub(crate) fn new(import: &ImportConfig, all: &[(&ImportConfig, Arc<Progress>)]) -> Peers {
         let peer = |(other, progress): &(&ImportConfig, Arc<Progress>)| {
+            let is_named = import.after.contains(&other.name) || other.after.contains(&import.name);
             Some(Peer {
                 lead_ms: lead_ms(import, other)?,
-                is_optional: has_labels_in(import, other) && !import.after.contains(&other.name),
+                is_optional: !is_named && import.target().takes_events(),
                 name: other.name.clone(),
                 progress: progress.clone(),
             })
@@ -133,7 +146,7 @@ impl Peers {
     pub(crate) fn limit_ms(&self, now_ms: i64, uptime_ms: i64, clock_ms: i64) -> i64 {
         let is_awaited = |peer: &&Peer| {
             let is_available = peer.progress.is_running.load(Relaxed) || uptime_ms < STARTUP_MS;
-            !peer.is_optional || is_available && clock_ms < now_ms - LABELED_AGE_MS
+            !peer.is_optional || is_available && clock_ms < now_ms - ORDERED_AGE_MS
         };
         self.0.iter().filter(is_awaited).map(|peer| peer.limit_ms(now_ms)).min().unwrap_or(i64::MAX)
     }

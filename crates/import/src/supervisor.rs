@@ -318,8 +318,13 @@ impl Supervisor {
             return;
         }
 
-        let mut status = self.import.status.lock();
         let import = &self.import.config.name;
+        let is_awaited = state != ImportState::Running
+            && self.import.clocks.is_awaited(import, self.import.router.registry().policies());
+        let note = if is_awaited { " (delayed and scheduled rules are waiting for this import)" } else { "" };
+        let error = error.map(|error| error + note);
+
+        let mut status = self.import.status.lock();
         let reason = error.as_deref().unwrap_or_default();
         match state {
             _ if state == status.state => {}

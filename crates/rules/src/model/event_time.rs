@@ -61,6 +61,11 @@ impl TimeBounds {
         }
     }
 
+    /// Returns whether the policy is meant for past events.
+    pub(crate) fn is_replay(&self) -> bool {
+        matches!(self.mode, TimeMode::Replay | TimeMode::Any)
+    }
+
     pub(crate) fn at_any_age(&self) -> TimeBounds {
         TimeBounds { mode: TimeMode::Replay, ..*self }
     }

@@ -3,7 +3,7 @@
 //! side effects in the caller's transaction.
 
 use super::{
-    backlog::backlog_time,
+    backlog::{backlog_time, event_backlog_time},
     buffers::Buffers,
     cells::{Cell, ListFormat},
     control_group, decision_ids,
@@ -170,7 +170,7 @@ pub(super) fn decide<'p, T>(
 
     // Evaluate before writing, so that the event does not appear in its own history.
     let mut partitions = Partitions::of(tx, &policy.sources);
-    partitions.backlog_us = queued_us.and_then(|_| backlog_time(event.at_us, now_us));
+    partitions.backlog_us = event_backlog_time(&policy.event, event.at_us, queued_us, now_us);
     let mut hits = Positions::new();
     let mut decision = match refusal {
         Some(reason) => refused(policy, event, reason, now_us, buffers),
@@ -179,7 +179,7 @@ pub(super) fn decide<'p, T>(
             assess(policy, partitions.stores_for(home, &held), event, &mut hits, buffers)?
         }
     };
-    decision.extras.is_backlog = partitions.backlog_us.is_some();
+    decision.extras.backlog_us = partitions.backlog_us;
 
     if let Some(control) = &policy.control
         && decision.evaluation.outcome.is_declined()

@@ -5,7 +5,7 @@
 //! every other case to that function: invalid or defaulted values, and the first event of each tally.
 
 use super::{
-    backlog::backlog_time,
+    backlog::event_backlog_time,
     decide::count,
     evaluation,
     inputs::{StoreInputs, Stores},
@@ -88,7 +88,7 @@ impl FastPath {
         let now_us = AnyTx::Single(tx).decision_time_us();
         let mut event = Values::new();
         let Some(at_us) = self.read(row, now_us, &mut event) else { return Ok(None) };
-        if tx.queued_us.is_some() && backlog_time(at_us, now_us).is_some() {
+        if event_backlog_time(&policy.event, at_us, tx.queued_us, now_us).is_some() {
             return Ok(None);
         }
 

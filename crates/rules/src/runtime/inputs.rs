@@ -309,7 +309,8 @@ impl<'a> StoreInputs<'a> {
             key::push_text(Some(entry.as_bytes()), key);
             self.home.find(lists.table, key).is_some_and(|found| {
                 let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
-                until_us == NULL_BIGINT || until_us > self.as_of_us
+                until_us == NULL_BIGINT
+                    || super::lists::covers(self.home.row(lists.table, found).into(), self.as_of_us)
             })
         };
 

@@ -168,7 +168,7 @@ fn reevaluate<'p>(
     let stores = partitions.held_stores();
     let decision = &later.decided.decision;
     let mut stores = partitions.stores_for(home, &stores);
-    stores.as_of_us = decision.backlog_us().unwrap_or(stores.now_us);
+    stores.as_of_us = decision.extras.backlog_us.unwrap_or(stores.now_us);
     let inputs = StoreInputs::new(sources, stores, &decision.event);
     let inputs = WithoutRows { inputs, sources, table: later.table, rows: &later.unseen };
     let mut buffers = Buffers::default();

@@ -8,6 +8,7 @@
 //! (see [`super::backlog`]).
 
 use super::{
+    backlog::has_started,
     buffers::with_key,
     ownership::{Purpose, check_holder},
     routing::key_footprint,
@@ -221,9 +222,9 @@ fn entries_in_state<'s>(
     IndexKey::new(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
 }
 
-/// Returns whether an entry is neither revoked, nor expired at `as_of_us`.
+/// Returns whether an entry covers `as_of_us` and is not revoked.
 pub fn is_active(entry: &TollgateLedgersRef<'_>, as_of_us: i64) -> bool {
-    as_of_us < entry.until() && entry.revoked_at().is_none()
+    has_started(given_us(entry), as_of_us) && as_of_us < entry.until() && entry.revoked_at().is_none()
 }
 
 /// Returns the as-of time at which an entry was given.
@@ -231,7 +232,7 @@ pub fn given_us(entry: &TollgateLedgersRef<'_>) -> i64 {
     entry.until() - (entry.retained_until() - entry.at())
 }
 
-/// Revokes all entries of a holder that are active at `as_of_us`.
+/// Revokes all entries of a holder that expire after `as_of_us`.
 pub(crate) fn revoke_all(
     tx: &mut Tx<'_>,
     ledger: &str,
@@ -242,7 +243,7 @@ pub(crate) fn revoke_all(
 ) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
     let unexpired = entries(tx.store(), table, ledger, holder, as_of_us);
-    let active = unexpired.filter(|entry| is_active(entry, as_of_us));
+    let active = unexpired.filter(|entry| entry.revoked_at().is_none());
     let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
     ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
 }
@@ -307,8 +308,10 @@ impl Ledger {
         as_of_us: i64,
     ) -> Result<bool, Abort> {
         let store = tx.store();
-        let expiring_after =
-            |time_us| entries(store, self.active_table, &self.full_name, new.holder, time_us);
+        let expiring_after = |time_us| {
+            entries(store, self.active_table, &self.full_name, new.holder, time_us)
+                .filter(|entry| has_started(given_us(entry), as_of_us))
+        };
 
         // A counterpart earns nothing if it is blank, is the holder, or already has an unexpired entry.
         let is_farmed = new.counterpart.is_some_and(|other| {
@@ -370,7 +373,8 @@ impl Ledger {
             // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
             // do not, so the next offense is still penalized.
             let is_revoked = entry.revoked_at().is_some();
-            if given_us(&entry) > since_us && (self.kind == LedgerKind::Reward || !is_revoked) {
+            let is_recent = given_us(&entry) > since_us && has_started(given_us(&entry), as_of_us);
+            if is_recent && (self.kind == LedgerKind::Reward || !is_revoked) {
                 headroom -= entry.points();
             }
 
@@ -423,7 +427,7 @@ pub fn revoke_rewards(
     fraud: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     // The backlog that contains the event may have yet to reach the expiry of its rewards.
-    let as_of_us = fraud.decision.backlog_us().unwrap_or(partitions.now_us);
+    let as_of_us = fraud.decision.extras.backlog_us.unwrap_or(partitions.now_us);
 
     for entity in &sources.entities {
         let key = &fraud.decision.event[entity.value];

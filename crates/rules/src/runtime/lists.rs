@@ -2,6 +2,7 @@
 //! system table and can change without a deployment. Deploying a pack creates any missing lists that it
 //! declares.
 
+use super::backlog::has_started;
 use super::system_tables::{IndexKey, Partitions};
 use crate::{
     formats::tokens::TokenKey,
@@ -39,6 +40,14 @@ const BY_DECISION: &str = "decision ";
 /// Returns the ID of the decision that added an entry, given the entry's author.
 pub fn decision_of(author: Option<&str>) -> Option<DecisionId> {
     parse_id(author?.strip_prefix(BY_DECISION)?)
+}
+
+/// Returns whether an entry that expires covers `as_of_us`. One that no rule has added has no start, because
+/// lists are often loaded after the events that they apply to.
+pub(super) fn covers(row: TollgateListsRef<'_>, as_of_us: i64) -> bool {
+    let Some((until_us, retained_us)) = row.until().zip(row.retained_until()) else { return true };
+    let given_us = until_us - (retained_us - row.at());
+    as_of_us < until_us && (has_started(given_us, as_of_us) || decision_of(row.author()).is_none())
 }
 
 /// Adds an entry on behalf of a decision, unless it is already listed for at least as long. Returns whether

@@ -67,8 +67,8 @@ pub struct DecisionExtras<'a> {
     pub reference: Option<String>,
     /// Set if the rules declined the event, and it was eligible for the control group.
     pub control: Option<ControlDraw<'a>>,
-    /// Whether the event was decided in an import's [backlog](super::backlog).
-    pub is_backlog: bool,
+    /// The as-of time, if the event was decided in an import's [backlog](super::backlog).
+    pub backlog_us: Option<i64>,
 }
 
 /// The result of a draw for the [control group](super::control_group).
@@ -240,11 +240,6 @@ impl StoredDecision<'_> {
         self.event.get(column_index(&self.columns, hash)?)
     }
 
-    /// Returns the as-of time of a decision that was made in a [backlog](super::backlog).
-    pub fn backlog_us(&self) -> Option<i64> {
-        self.extras.is_backlog.then_some(self.at_us)
-    }
-
     /// Appends the encoded decision to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         layout::write(out, &self.pack, &self.policy, self.ruleset, &self.columns);
@@ -306,7 +301,7 @@ impl StoredDecision<'_> {
             is_refusal,
             reference,
             control,
-            is_backlog,
+            backlog_us,
         } = self.extras;
         let control = control.map(|ControlDraw { per_million, withheld }| ControlDraw {
             per_million,
@@ -341,7 +336,7 @@ impl StoredDecision<'_> {
                 is_refusal,
                 reference,
                 control,
-                is_backlog,
+                backlog_us,
             },
         }
     }
@@ -497,7 +492,7 @@ impl<'a> DecisionExtras<'a> {
             && !self.is_refusal
             && self.reference.is_none()
             && self.control.is_none()
-            && !self.is_backlog
+            && self.backlog_us.is_none()
     }
 
     fn to_bytes(&self, at_us: i64) -> Vec<u8> {
@@ -561,7 +556,7 @@ impl<'a> DecisionExtras<'a> {
             }
         }
 
-        out.push(self.is_backlog.into());
+        put_value(out, &self.backlog_us.map_or(Value::Null, Value::Timestamp), at_us);
         bytes
     }
 
@@ -604,7 +599,10 @@ impl<'a> DecisionExtras<'a> {
                     withheld: fields.if_present(|fields| Some((fields.outcome()?, fields.text()?)))?,
                 })
             })?,
-            is_backlog: fields.flag()?,
+            backlog_us: match value(&mut fields)? {
+                Value::Timestamp(as_of_us) => Some(as_of_us),
+                _ => None,
+            },
         })
     }
 }
@@ -641,7 +639,7 @@ mod tests {
             extras: DecisionExtras {
                 muted: vec!["rooted".into()],
                 is_refusal: true,
-                is_backlog: true,
+                backlog_us: Some(7),
                 control: Some(ControlDraw { per_million: 9, withheld: Some((Outcome::Reject, "NO".into())) }),
                 reference: Some("payments.assess:u1:1:2".to_string()),
                 import: Some(ImportOrigin { imported_us: 5, position: 1, is_adopted: true }),

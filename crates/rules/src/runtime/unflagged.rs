@@ -171,7 +171,7 @@ fn tally(
 ) -> Result<Option<i32>, Abort> {
     let &StoredDecision { ref evaluation, ref extras, ref event, ruleset, decided_us, .. } = decision;
     let mut hash = ResultHash::new(policy, ruleset, evaluation, extras.shadow.as_ref().map(|it| it.ruleset));
-    if extras.is_backlog {
+    if extras.backlog_us.is_some() {
         hash.0.write_u8(1);
     }
 
@@ -209,13 +209,14 @@ fn tally(
 /// Encodes a decision without anything that is specific to its event.
 #[cold]
 fn encode_result(decision: &StoredDecision<'_>) -> Vec<u8> {
-    let DecisionExtras { shadow, is_refusal, is_backlog, .. } = decision.extras.clone();
+    let DecisionExtras { shadow, is_refusal, backlog_us, .. } = decision.extras.clone();
+    let backlog_us = backlog_us.map(|_| 0);
     let result = StoredDecision {
         decided_us: 0,
         at_us: 0,
         event: Vec::new(),
         observations: Cow::default(),
-        extras: DecisionExtras { shadow, is_refusal, is_backlog, ..DecisionExtras::default() },
+        extras: DecisionExtras { shadow, is_refusal, backlog_us, ..DecisionExtras::default() },
         ..decision.clone()
     };
 
@@ -334,6 +335,9 @@ impl<'a> EventRows<'a> {
         decision.columns = Cow::from(&event.columns);
         decision.at_us = time_of(&decision.event[event.time]);
         decision.decided_us = self.arrival_us(row);
+
+        // The row lacks the timestamp of its record, so the event's time stands in for it.
+        decision.extras.backlog_us = decision.extras.backlog_us.map(|_| decision.at_us);
         decision.extras.reference = Some(reference(self.policy, &decision));
         Ok(Some(decision))
     }

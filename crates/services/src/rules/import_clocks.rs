@@ -15,8 +15,7 @@ use std::{
 };
 use tokio::sync::Notify;
 use tollgate_config::import::{ImportConfig, ImportTarget};
-use tollgate_rules::{Policy, runtime::backlog::BACKLOG_AGE_US};
-use tollgate_sys::clock;
+use tollgate_rules::{Policies, Policy, runtime::backlog::BACKLOG_AGE_US};
 
 /// The time by which a backlog may overtake a timer. It bounds the number of commits that the backlog takes.
 const LEAD_US: i64 = 600_000_000;
@@ -53,7 +52,7 @@ struct Release {
 pub struct ImportClocks {
     imports: Vec<ImportClock>,
     release: Mutex<Release>,
-    /// Signals that an import has advanced in its backlog.
+    /// Signals that an import is waiting for the timers.
     pub(super) advanced: Notify,
 }
 
@@ -78,26 +77,35 @@ impl ImportClocks {
         feeding.map(|import| import.reached_us.load(SeqCst)).min().unwrap_or(i64::MAX)
     }
 
-    /// Records the time that an import has reached, and returns the latest timestamp that it may apply. The
-    /// calling thread is unparked when that changes. `delayed` holds the policies that have delayed rules.
+    /// Records the time that an import has reached, and returns the latest timestamp that it may apply. If
+    /// that is too early, the calling thread is unparked when it changes.
+    /// `delayed` holds the policies that have delayed rules.
     pub fn advance(&self, name: &str, reached_us: i64, delayed: &[Arc<Policy>]) -> i64 {
         let Some(import) = self.imports.iter().find(|import| import.name == name) else { return i64::MAX };
-        let previous_us = import.reached_us.swap(reached_us, SeqCst);
+        import.reached_us.store(reached_us, SeqCst);
 
         // Only the slowest import waits. Any other could be held up by one that is paused.
-        let has_backlog = reached_us < clock::wall_us() - BACKLOG_AGE_US;
-        let must_wait = has_backlog && import.feeds(delayed) && reached_us <= self.reached_us(delayed);
-        *import.reader.lock() = must_wait.then(thread::current);
-        if !must_wait {
+        if !import.feeds(delayed) || reached_us > self.reached_us(delayed) {
             return i64::MAX;
         }
-        if reached_us != previous_us {
+
+        // A release says nothing about records that turn out to be much older.
+        let release = self.release.lock();
+        let is_outdated = reached_us < release.reached_us - BACKLOG_AGE_US;
+        let limit_us = if is_outdated { reached_us } else { release.limit_us };
+        if limit_us <= reached_us {
+            *import.reader.lock() = Some(thread::current());
             self.advanced.notify_one();
         }
 
-        // A release says nothing about records that turn out to be older.
-        let release = *self.release.lock();
-        if reached_us < release.reached_us { reached_us } else { release.limit_us }
+        limit_us
+    }
+
+    /// Returns whether any of `policies` has delayed or scheduled rules that wait for an import.
+    pub fn is_awaited(&self, name: &str, policies: &Policies) -> bool {
+        let waits = |policy: &&Arc<Policy>| policy.has_follow_ups() || policy.trigger.schedule.is_some();
+        let waiting = Vec::from_iter(policies.iter().filter(waits).cloned());
+        self.imports.iter().any(|import| import.name == name && import.feeds(&waiting))
     }
 
     /// Lets the imports continue. `next_us` is the due time of the first timer of the events before
@@ -114,7 +122,7 @@ impl ImportClocks {
         let release = Release { reached_us, limit_us };
         if mem::replace(&mut *self.release.lock(), release) != release {
             for import in &self.imports {
-                import.reader.lock().iter().for_each(Thread::unpark);
+                import.reader.lock().take().iter().for_each(Thread::unpark);
             }
         }
     }
