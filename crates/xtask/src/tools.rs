@@ -59,6 +59,9 @@ const PYARROW: [&str; 7] = [
 const PYTHON_PACKAGE: [&str; 6] =
     ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.9.1", "urllib3", "xgboost-cpu==3.2.0"];
 
+/// The `spark` extra of `python/`. Spark 4.0 does not support pandas 3, so it has its own environment.
+const SPARK: [&str; 4] = ["pyspark==4.0.1", "pandas<3", "pyarrow==27.0.0", "urllib3"];
+
 /// The OpenAPI client generator and validator for `tests/openapi`.
 const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-validator==0.9.0"];
 
@@ -96,6 +99,10 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
 
     steps.step("PostgreSQL's JDBC driver", |workspace, _| {
         tools_kafka::install_jars(workspace, "tests/postgres/java", "postgres-java", None)
+    });
+    steps.step("PySpark and Delta Lake", |workspace, _| {
+        install_python(workspace, "spark", &SPARK)?;
+        tools_kafka::install_jars(workspace, "tests/spark", "spark-jars", None)
     });
     steps.step("Chromium's driver and axe", |workspace, _| {
         tools_kafka::install_javascript(workspace, "tests/console", "console")
