@@ -64,3 +64,35 @@ fn schema_registry_survives_crash() {
     let (_, response) = post(server.http, "/subjects/new/versions", &schema("D"));
     assert_eq!(response["id"], 4, "schema IDs must continue after a restart");
 }
+
+#[test]
+fn topics_include_a_column_that_their_stream_gains() {
+    let mut server = Server::start();
+    let sql = |server: &Server, text: &str| server.post_ok("/api/v1/sql", &json!({ "sql": text }));
+    sql(
+        &server,
+        "CREATE STREAM paid PARTITION ON COLUMN id (id INTEGER NOT NULL);
+        CREATE TOPIC USING STREAM paid PROPERTIES (topic.format=avro)",
+    );
+    let values = |server: &Server, count| {
+        Vec::from_iter(read(server, "paid", count).iter().map(|message| message.payload().unwrap().to_vec()))
+    };
+
+    sql(&server, "INSERT INTO paid VALUES (1)");
+    assert_eq!(values(&server, 1), [[0, 0, 0, 0, 1, 2]]);
+
+    sql(&server, "ALTER STREAM paid ADD COLUMN country VARCHAR(2)");
+    sql(&server, "INSERT INTO paid VALUES (1, 'AT')");
+    let expected = [&[0, 0, 0, 0, 2, 2, 0][..], &[0, 0, 0, 0, 2, 2, 2, 4, b'A', b'T']];
+    assert_eq!(values(&server, 2), expected);
+
+    for change in ["ADD COLUMN n INTEGER DEFAULT 1", "ADD COLUMN n INTEGER BEFORE id", "DROP COLUMN country"]
+    {
+        let reply = server.http_sql(&format!("ALTER STREAM paid {change}"));
+        assert!(reply.body.contains("published rows are immutable"), "{}", reply.body);
+    }
+
+    server.kill();
+    server.restart();
+    assert_eq!(values(&server, 2), expected);
+}

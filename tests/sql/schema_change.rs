@@ -184,7 +184,7 @@ fn restart_applies_compatible_changes_and_rejects_others() {
 
         let stream = "alerts PARTITION ON COLUMN card (card INTEGER NOT NULL";
         assert_rejected(
-            &changed(stream, &format!("{stream}, at TIMESTAMP")),
+            &changed(stream, &format!("{stream}, at TIMESTAMP NOT NULL")),
             "cannot change the columns of stream ALERTS",
         );
 

@@ -466,6 +466,14 @@ async fn encode_rows(
         return error;
     }
 
+    // The stream has just gained a column. The next fetch finds the topic that replaces this one.
+    if !slice.has_layout(&stream.layout) {
+        return PartitionData {
+            log_start_offset: first,
+            ..partition_data(request.partition, next, Vec::new())
+        };
+    }
+
     let encoder = stream.encoder().expect("schemas are registered before rows are read");
     let mut batches = Vec::new();
     let mut writer = BatchWriter::new();

@@ -24,6 +24,7 @@ use tollgate_registry::{Registry, registry::ProcedureId};
 use tollgate_rules::{OnError, Policy};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TopicDef, TopicSource},
+    row::Layout,
     suggest::did_you_mean,
 };
 use tollgate_services::records::{self, DecoderError};
@@ -92,6 +93,8 @@ pub(crate) enum Content {
 /// A topic that serves the rows of a stream.
 pub(crate) struct StreamTopic {
     pub(crate) table: TableId,
+    /// The layout of the rows that the encoder accepts.
+    pub(crate) layout: Layout,
     /// A process-wide unique number, which differs even for a later topic with the same name.
     pub(crate) serial: i64,
     /// The high watermarks of the stream's partitions.
@@ -173,7 +176,7 @@ impl Topic {
 }
 
 impl StreamTopic {
-    fn new(table: TableId, ends: Arc<StreamWatermarks>, draft: Encoder) -> StreamTopic {
+    fn new(table: TableId, layout: Layout, ends: Arc<StreamWatermarks>, draft: Encoder) -> StreamTopic {
         static NEXT_SERIAL: AtomicI64 = AtomicI64::new(0);
 
         let encoder = OnceLock::new();
@@ -183,7 +186,7 @@ impl StreamTopic {
 
         let register_not_before = tokio::sync::Mutex::new(clock::now());
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
-        StreamTopic { table, serial, ends, encoder, draft, register_not_before }
+        StreamTopic { table, layout, serial, ends, encoder, draft, register_not_before }
     }
 
     /// Returns the record encoder, or `None` if the schemas are not registered yet.
@@ -542,7 +545,7 @@ impl Topics {
         };
 
         let encoder = Encoder::new(def, key, options).map_err(|error| error.to_string())?;
-        Ok(StreamTopic::new(table, self.ends.get_or_create(table), encoder))
+        Ok(StreamTopic::new(table, def.layout.clone(), self.ends.get_or_create(table), encoder))
     }
 }
 

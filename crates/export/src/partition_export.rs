@@ -21,7 +21,7 @@ use tollgate_config::export::ExportConfig;
 use tollgate_formats::Encoder;
 use tollgate_node::calls::stream_read::SliceRange;
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
-use tollgate_schema::row::RowRef;
+use tollgate_schema::row::{Layout, RowRef};
 use tollgate_storage::StreamSlice;
 
 /// Maximum size of one stream read.
@@ -42,6 +42,8 @@ pub(crate) struct PartitionExport {
     /// The partition of the target topic that receives the rows.
     pub(crate) target_partition: i32,
     encoder: Encoder,
+    /// The layout of the rows that the encoder accepts.
+    layout: Layout,
     /// Whether the encoder has its schema IDs or does not need any.
     is_registered: bool,
     headers: CommonHeaders,
@@ -78,6 +80,7 @@ impl PartitionExport {
     pub(crate) fn new(
         stats: Arc<PartitionExportStats>,
         encoder: Encoder,
+        layout: Layout,
         cluster_id: i64,
     ) -> PartitionExport {
         let headers = CommonHeaders {
@@ -94,6 +97,7 @@ impl PartitionExport {
             is_inherited: false,
             target_partition: 0,
             encoder,
+            layout,
             is_registered,
             headers,
             is_at_end: false,
@@ -131,6 +135,18 @@ impl PartitionExport {
         let registered = caller.block_on(registered);
         self.encoder = registered.map_err(|error| ExportError::Schemas(error.to_string()))?;
         self.is_registered = true;
+        Ok(())
+    }
+
+    /// Replaces the encoder after the stream has gained columns.
+    fn update_encoder(&mut self, export: &ExportConfig, caller: &Caller) -> Result<(), ExportError> {
+        let registry = caller.node.router.registry();
+        let stream = registry.catalog().table(self.stats.stream);
+        let encoder = crate::encoder(export, stream);
+
+        self.encoder = encoder.map_err(|error| ExportError::Schemas(format!("{error:#}")))?;
+        self.layout = stream.layout.clone();
+        self.is_registered = !self.encoder.has_schemas();
         Ok(())
     }
 
@@ -228,6 +244,14 @@ impl PartitionExport {
             Some(lost) => self.stats.record_lost(lost, first),
             None => return Ok(SendOutcome::Partial),
         }
+
+        if !slice.has_layout(&self.layout) {
+            self.update_encoder(export, caller)?;
+        }
+        if !slice.has_layout(&self.layout) {
+            return Ok(SendOutcome::Partial);
+        }
+        self.register_schemas(caller)?;
 
         for (_, time_us, row) in slice.rows() {
             if !self.progress.has_capacity() {

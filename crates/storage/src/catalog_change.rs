@@ -71,8 +71,8 @@ impl CatalogChangeError {
                 )
             }
             CatalogChangeError::Stream { table } => format!(
-                "cannot change the columns of stream {} because published rows are immutable: create a \
-                 new stream instead",
+                "cannot change the columns of stream {} because published rows are immutable: add only \
+                 nullable columns without a default at the end, or create a new stream",
                 catalog.table(table).name
             ),
             CatalogChangeError::Partitioning { table } => format!(
@@ -401,6 +401,11 @@ impl Store {
             (_, Some(old)) => old,
         };
 
+        if only_appends_columns(old, new) {
+            let mut table = Table::new(catalog, id, shape);
+            *table.stream_mut() = self.table(id).stream().with_added_columns(&old.layout, shape);
+            return replaced(table);
+        }
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
         }
@@ -684,6 +689,21 @@ fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
         && old.columns.iter().zip(&new.columns).all(|(old, new)| {
             old.name == new.name && (is_validated || !old.nullable || new.nullable) && is_widening(new, old)
         })
+}
+
+/// Returns whether `new` is the stream `old` with further columns at the end, which are NULL by default.
+fn only_appends_columns(old: &TableDef, new: &TableDef) -> bool {
+    let Some((_, added)) = new.columns.split_at_checked(old.columns.len()) else { return false };
+    let is_kept = |(old, new): (&ColumnDef, &ColumnDef)| {
+        old.name == new.name && (!old.nullable || new.nullable) && is_widening(new, old)
+    };
+
+    old.is_stream()
+        && new.is_stream()
+        && old.partition_column == new.partition_column
+        && new.layout.slots.starts_with(&old.layout.slots)
+        && old.columns.iter().zip(&new.columns).all(is_kept)
+        && added.iter().all(|column| column.nullable && default_value(column, 0).is_null())
 }
 
 /// Returns whether every value of column `old` is valid for the type of `new` and has the same encoding.

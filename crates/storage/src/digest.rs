@@ -40,7 +40,7 @@ impl ReadSnapshot {
             Some(disk) => {
                 self.reader(table).memory_pages().iter().map(hash).fold(disk.digest(from), u64::wrapping_add)
             }
-            None if definition.is_stream() => self.stream(table).digest(),
+            None if definition.is_stream() => self.stream(table).digest(&self.shapes[usize::from(table)]),
             None => self.scan(table).map(|row| hash(row.row())).fold(0, u64::wrapping_add),
         }
     }

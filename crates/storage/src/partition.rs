@@ -60,6 +60,7 @@ pub struct Store {
     pub(crate) window_wait: crate::window_wait::WindowWait,
     /// The edited event tables, each with the end of the undo log after its first edit.
     pub(crate) edits: Vec<(u64, TableId)>,
+    pub(crate) row_writes: Vec<crate::edits::RowWrite>,
     /// A reusable buffer for encoding new rows.
     pub(crate) spare_row: RowBuf,
 }
@@ -106,6 +107,7 @@ impl Store {
             copy_changes: Vec::new(),
             window_wait: Default::default(),
             edits: Vec::new(),
+            row_writes: Vec::new(),
             spare_row: RowBuf::default(),
         }
     }
@@ -327,7 +329,8 @@ impl Store {
     /// Returns an immutable slice of the stream rows in `from..before` that any thread can read. The slice is
     /// limited to about `bytes` bytes, but includes at least one row if any is available. Performs no I/O.
     pub fn stream_slice(&self, stream: TableId, from: u64, before: u64, bytes: usize) -> PendingSlice {
-        self.table(stream).stream().slice(from, before, bytes)
+        let columns = self.catalog.table(stream).columns.len();
+        self.table(stream).stream().slice(columns, from, before, bytes)
     }
 
     /// Returns a savepoint for the current state.

@@ -6,8 +6,10 @@ use crate::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
-    row::{Layout, Slot},
+    record,
+    row::{Layout, RowBuf, Slot},
     types::Type,
+    value::Value,
 };
 
 /// The storage metadata of one table, stream or view.
@@ -22,6 +24,8 @@ pub(crate) struct Shape {
     /// For each tail column, whether it must be UTF-8.
     pub(crate) tail_is_text: Vec<bool>,
     pub(crate) partitioning: Partitioning,
+    /// For a stream, the fixed part of a row in which every column is NULL.
+    pub(crate) null_fixed: Vec<u8>,
     /// Whether columns were added after the table was created.
     pub(crate) has_added_columns: bool,
     pub(crate) has_ttl: bool,
@@ -31,6 +35,10 @@ pub(crate) struct Shape {
     pub(crate) free_text: Vec<usize>,
     /// Whether this is an event table with stored decisions.
     pub(crate) has_decisions: bool,
+    /// Whether this is a user table with a primary key and without decisions.
+    pub(crate) may_hold_entities: bool,
+    /// The journal and the table of its subjects. Only the first shape of a catalog has them.
+    pub(crate) journal: Option<(TableId, TableId)>,
     /// The entity copies of this table.
     pub(crate) copies: Vec<TableId>,
     /// Set if this table is an entity copy.
@@ -115,15 +123,27 @@ impl Shape {
             key_is_fixed,
             tail_is_text,
             partitioning,
+            null_fixed: if table.is_stream() { null_fixed(table) } else { Vec::new() },
             has_added_columns,
             has_ttl: table.ttl.is_some(),
             validator: has_constraints(table).then(LazyValidator::new),
             free_text: free_text(table),
             has_decisions: false,
+            may_hold_entities: false,
+            journal: None,
             copies: Vec::new(),
             copy: None,
         }
     }
+}
+
+fn null_fixed(table: &TableDef) -> Vec<u8> {
+    let mut row = RowBuf::default();
+    for &position in &table.layout.order {
+        let column_type = table.columns[usize::from(position)].column_type;
+        record::write(&Value::Null, column_type, &mut row.fixed, &mut row.tail);
+    }
+    row.fixed
 }
 
 fn free_text(table: &TableDef) -> Vec<usize> {

@@ -5,10 +5,11 @@ use crate::{
     RowCow,
     cow::{CowPages, Page},
     digest::row_hash,
+    shape::Shape,
     tier::{DiskError, DiskStream},
 };
 use std::{ops::Range, sync::Arc};
-use tollgate_schema::row::RowRef;
+use tollgate_schema::row::{Layout, RowBuf, RowRef, TAIL_NULL};
 
 /// Rows per chunk.
 const CHUNK_ROWS: u64 = 64;
@@ -20,6 +21,29 @@ const TIMESTAMP_BYTES: usize = 8;
 
 /// The size at which a slice of disk rows ends. Unlike other slices, it needs memory of its own.
 const DISK_SLICE_BYTES: usize = 1 << 20;
+
+/// Hashes a stream row without its trailing NULLs. The sums of these hashes are stored on disk, and must not
+/// change when the stream gains a column.
+pub(crate) fn stream_row_hash(shape: &Shape, row: RowRef<'_>) -> u64 {
+    let last_fixed = row.fixed.iter().zip(&shape.null_fixed).rposition(|(byte, null)| byte != null);
+    let last_tail = row.tail.iter().rposition(|byte| *byte != TAIL_NULL as u8);
+    let length = |last: Option<usize>| last.map_or(0, |last| last + 1);
+
+    row_hash(RowRef { fixed: &row.fixed[..length(last_fixed)], tail: &row.tail[..length(last_tail)] })
+}
+
+/// Completes a row that has `tail_columns` values in its tail with NULLs for the later columns of `shape`.
+pub(crate) fn pad_row(shape: &Shape, row: RowRef<'_>, tail_columns: usize, padded: &mut RowBuf) {
+    padded.fixed.clear();
+    padded.fixed.extend_from_slice(row.fixed);
+    padded.fixed.extend_from_slice(&shape.null_fixed[row.fixed.len()..]);
+
+    padded.tail.clear();
+    padded.tail.extend_from_slice(row.tail);
+    for _ in tail_columns..shape.layout.tail_columns {
+        padded.tail.extend_from_slice(&TAIL_NULL.to_le_bytes());
+    }
+}
 
 #[derive(Clone, Debug)]
 struct Chunk {
@@ -57,6 +81,8 @@ impl Chunk {
 pub struct StreamSlice {
     chunks: Vec<Page<Chunk>>,
     fixed_width: usize,
+    /// The number of columns that the stream had when the slice was taken.
+    columns: usize,
     bounds: (u64, u64),
     from: u64,
     to: u64,
@@ -84,7 +110,7 @@ impl PendingSlice {
     /// Fails if the rows on disk cannot be read.
     pub fn load(self) -> Result<StreamSlice, DiskError> {
         let Some((stream, bytes)) = self.unread else { return Ok(self.slice) };
-        let StreamSlice { fixed_width, bounds, from, .. } = self.slice;
+        let StreamSlice { fixed_width, columns, bounds, from, .. } = self.slice;
 
         let mut copy = StreamRows::new(fixed_width, from);
         let mut loaded_bytes = 0;
@@ -99,11 +125,17 @@ impl PendingSlice {
             }
         })?;
 
-        Ok(StreamSlice { bounds, loaded_bytes, ..copy.slice(from, u64::MAX, usize::MAX).slice })
+        Ok(StreamSlice { bounds, loaded_bytes, ..copy.slice(columns, from, u64::MAX, usize::MAX).slice })
     }
 }
 
 impl StreamSlice {
+    /// Returns whether the rows have this layout. A reader must check that, because a stream can gain columns
+    /// at any time.
+    pub fn has_layout(&self, layout: &Layout) -> bool {
+        self.columns == layout.slots.len()
+    }
+
     /// Returns the size of the rows if the slice was loaded from disk, and otherwise 0.
     pub fn loaded_bytes(&self) -> usize {
         self.loaded_bytes
@@ -178,6 +210,20 @@ impl StreamRows {
         StreamRows { first: self.first, disk, ..later }
     }
 
+    /// Returns the same rows with NULLs in the columns that `shape` adds to the layout `before`. Rows on disk
+    /// stay as they are, and are completed when they are read.
+    pub(crate) fn with_added_columns(&self, before: &Layout, shape: &Shape) -> StreamRows {
+        let mut extended = StreamRows::new(shape.layout.fixed_width, self.retained_from);
+        let mut padded = RowBuf::default();
+        for (timestamp_us, row) in (self.retained_from..self.next).map(|offset| self.get(offset)) {
+            pad_row(shape, row, before.tail_columns, &mut padded);
+            extended.append(padded.as_ref(), timestamp_us);
+        }
+
+        let disk = self.disk().map(|disk| Arc::new(disk.with_added_columns(shape)));
+        StreamRows { first: self.first, disk, ..extended }
+    }
+
     /// Returns the offsets that a flush can move. The last row stays, because the next append may read it.
     pub(crate) fn movable(&self) -> Range<u64> {
         self.first.max(self.retained_from)..self.next.saturating_sub(1)
@@ -188,9 +234,10 @@ impl StreamRows {
     }
 
     /// Returns the sum of the row hashes.
-    pub(crate) fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self, shape: &Shape) -> u64 {
         let on_disk = self.disk().map_or(0, |disk| disk.digest(self.first));
-        self.read(self.retained_from).map(|(.., row)| row_hash(row.row())).fold(on_disk, u64::wrapping_add)
+        let hashes = self.read(self.retained_from).map(|(.., row)| stream_row_hash(shape, row.row()));
+        hashes.fold(on_disk, u64::wrapping_add)
     }
 
     #[inline]
@@ -255,7 +302,7 @@ impl StreamRows {
     }
 
     /// Returns about `bytes` bytes of the rows in `from..before`, and at least one row if any is available.
-    pub(crate) fn slice(&self, from: u64, before: u64, bytes: usize) -> PendingSlice {
+    pub(crate) fn slice(&self, columns: usize, from: u64, before: u64, bytes: usize) -> PendingSlice {
         let from = from.max(self.first);
         let before = before.clamp(self.first, self.next);
         let unread = (from < before.min(self.retained_from)).then(|| (self.freeze(), bytes));
@@ -282,7 +329,8 @@ impl StreamRows {
         }
 
         let bounds = (self.first, before);
-        let slice = StreamSlice { chunks, fixed_width: self.fixed_width, bounds, from, to, loaded_bytes: 0 };
+        let slice =
+            StreamSlice { chunks, fixed_width: self.fixed_width, columns, bounds, from, to, loaded_bytes: 0 };
         PendingSlice { slice, unread }
     }
 
@@ -352,7 +400,7 @@ mod tests {
         for byte in 0..200 {
             end = append(&mut stream, byte) + 1;
         }
-        let slice = stream.slice(0, end - 1, usize::MAX).slice;
+        let slice = stream.slice(2, 0, end - 1, usize::MAX).slice;
 
         // Replace the last row, trim the front and append more rows.
         stream.pop();
@@ -372,10 +420,10 @@ mod tests {
         }
 
         assert_eq!(
-            stream.slice(0, u64::MAX, 0).slice.rows().map(|(offset, ..)| offset).collect::<Vec<_>>(),
+            stream.slice(2, 0, u64::MAX, 0).slice.rows().map(|(offset, ..)| offset).collect::<Vec<_>>(),
             [150]
         );
-        assert_eq!(stream.slice(u64::MAX, u64::MAX, 9).slice.rows().len(), 0);
+        assert_eq!(stream.slice(2, u64::MAX, u64::MAX, 9).slice.rows().len(), 0);
     }
 
     #[test]

@@ -276,7 +276,7 @@ impl Table<'_> {
             /// from other rows, which cannot stay borrowed during a write.
             #[inline]
             pub fn append_image(self, image: &#image) -> ::core::result::Result<u64, __schema::store::WriteError> {
-                self.store.append(self.id, image.row(), self.now_us)
+                __schema::typed::append(self.store, self.id, image.row(), self.now_us)
             }
         }
     }

@@ -110,7 +110,15 @@ pub fn declare_except(
                     keep_column_order(merged, &catalog.tables[index], table);
                 }
             }
-            Some(index) => slots[index] = statements,
+            Some(index) => {
+                if let [Statement::CreateStream(present), ..] = &slots[index][..]
+                    && let [Statement::CreateStream(new), ..] = &mut statements[..]
+                {
+                    keep_last_columns(&present.columns, &mut new.columns);
+                }
+
+                slots[index] = statements;
+            }
         }
     }
 
@@ -270,6 +278,19 @@ fn keep_alterations(
         {
             *column = Column { added: column.added, ..altered.clone() };
         }
+    }
+}
+
+/// Retains the last columns of a stream if its declaration ends before them. They were added at run time or
+/// by a later version of the declaration.
+fn keep_last_columns(present: &[Column], declared: &mut Vec<Column>) {
+    if declared.iter().zip(present).any(|(new, old)| new.name.text != old.name.text) {
+        return;
+    }
+
+    let last = declared.iter().map(|column| column.added).max().unwrap_or(0);
+    for (column, number) in present.iter().skip(declared.len()).zip(1..) {
+        declared.push(Column { added: last.saturating_add(number), ..column.clone() });
     }
 }
 

@@ -90,7 +90,18 @@ impl Plan<'_> {
     /// Returns whether `old` must be dropped and recreated because it cannot be altered into `new`.
     fn is_replaced(&self, old: &TableDef, new: &TableDef) -> bool {
         let are_tables = matches!((&old.kind, &new.kind), (TableKind::Table(_), TableKind::Table(_)));
-        !are_tables && table_text(self.present, old) != table_text(self.wanted, new)
+        let mut extended = old.clone();
+        if old.is_stream() {
+            // The declaration does not say which columns were added later.
+            for (column, wanted) in extended.columns.iter_mut().zip(&new.columns) {
+                column.added = wanted.added;
+            }
+
+            let added = new.columns.iter().skip(old.columns.len());
+            extended.columns.extend(added.filter(|column| column.nullable).cloned());
+        }
+
+        !are_tables && table_text(self.present, &extended) != table_text(self.wanted, new)
     }
 
     /// Returns whether `old` may be dropped and recreated. A view over a table can be recomputed. Any other
@@ -147,6 +158,10 @@ impl Plan<'_> {
                     self.drop(format!("{kind} {name}"), statement)
                 }
             }
+        }
+
+        if new.is_stream() {
+            self.alter_columns(&format!("ALTER STREAM {}", new.name), old, new);
         }
 
         if matches!(new.kind, TableKind::Table(_)) {

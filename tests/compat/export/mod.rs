@@ -125,6 +125,34 @@ fn run_with_crashes(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
     (broker, server)
 }
 
+#[test]
+fn rows_are_exported_once_while_the_stream_gains_columns() {
+    for mode in ["exactly_once", "at_least_once"] {
+        let broker = KafkaBroker::start();
+        let server = start(&broker, mode);
+        let load = Load::start(&server, CARDS);
+        let sql = |text: &str| server.post_ok("/api/v1/sql", &serde_json::json!({ "sql": text }));
+
+        for column in ["score BIGINT", "country VARCHAR(9)"] {
+            wait_for_progress(&server);
+            sql(&format!("ALTER STREAM {STREAM} ADD COLUMN {column}"));
+        }
+        wait_for_progress(&server);
+        load.finish();
+        sql(&format!(
+            "INSERT INTO {STREAM} (card_id, export_time, alert_message, country) \
+             VALUES (1, now(), '', 'Austria')"
+        ));
+
+        let rows = stream::rows(&server, STREAM).len();
+        let exported = read_committed(&broker, TOPIC, rows);
+        let positions =
+            std::collections::BTreeSet::from_iter(exported.iter().map(|row| (row.partition, row.offset)));
+        assert_eq!([exported.len(), positions.len()], [rows; 2]);
+        assert_eq!(exported.iter().filter(|row| row.value.contains("Austria")).count(), 1);
+    }
+}
+
 fn check_committed(server: &Server, broker: &KafkaBroker) {
     check(server, &read_committed(broker, TOPIC, stream::rows(server, STREAM).len()));
 }

@@ -11,15 +11,17 @@ use super::{
 use crate::{
     ReadSnapshot, Store,
     catalog_change::StoredTable,
-    digest::row_hash,
     effect::split_row,
     read_snapshot::Contents,
     shape::Shape,
-    stream::StreamRows,
+    stream::{StreamRows, pad_row, stream_row_hash},
     table::{Body, Table},
 };
 use std::{ops::Range, sync::Arc};
-use tollgate_schema::{catalog::TableId, row::RowBuf};
+use tollgate_schema::{
+    catalog::TableId,
+    row::{Layout, RowBuf, RowRef},
+};
 
 /// Consecutive rows of a stream as of one flush, without regard to later trims.
 #[derive(Clone, Debug)]
@@ -31,6 +33,16 @@ pub(crate) struct DiskStream {
     bytes: u64,
     /// The sum of the hashes of all rows that were ever written to the tree.
     hash_sum: u64,
+    /// The layouts of the rows that were written before the stream gained columns, oldest first.
+    earlier: Vec<EarlierLayout>,
+}
+
+/// The layout of the disk rows before offset `end`, unless an earlier one covers them.
+#[derive(Clone, Copy, Debug)]
+struct EarlierLayout {
+    end: u64,
+    fixed_width: usize,
+    tail_columns: usize,
 }
 
 /// A decoded entry of the tree.
@@ -55,17 +67,47 @@ pub(crate) struct FlushedStream {
 impl DiskStream {
     /// Opens the rows that a snapshot section describes. Returns `None` if it is malformed or has no tree.
     pub(crate) fn open(id: TableId, shape: &Shape, section: &[u8], trees: &Trees) -> Option<DiskStream> {
-        let (&[first, end, bytes, hash_sum], []) = section.as_chunks() else { return None };
+        let (&[first, end, bytes, hash_sum, ref earlier @ ..], []) = section.as_chunks() else { return None };
+        let (earlier, []) = earlier.as_chunks() else { return None };
         let [first, end, bytes, hash_sum] = [first, end, bytes, hash_sum].map(u64::from_le_bytes);
         let tree = trees.get(&(id, 0))?.clone();
 
-        (first < end).then(|| DiskStream { tree, shape: shape.clone(), offsets: first..end, bytes, hash_sum })
+        let earlier = Vec::from_iter(earlier.iter().map(|fields| {
+            let [end, fixed_width, tail_columns] = fields.map(u64::from_le_bytes);
+            EarlierLayout { end, fixed_width: fixed_width as usize, tail_columns: tail_columns as usize }
+        }));
+        let is_narrower = |layout: &EarlierLayout| {
+            layout.fixed_width <= shape.layout.fixed_width && layout.tail_columns <= shape.layout.tail_columns
+        };
+
+        let is_valid = first < end && earlier.iter().all(is_narrower);
+        is_valid.then(|| DiskStream {
+            tree,
+            shape: shape.clone(),
+            offsets: first..end,
+            bytes,
+            hash_sum,
+            earlier,
+        })
     }
 
     /// Returns the snapshot section that describes the rows.
     pub(crate) fn section(&self, id: TableId) -> Vec<u8> {
         let fields = [self.offsets.start, self.offsets.end, self.bytes, self.hash_sum].map(u64::to_le_bytes);
-        [&id.to_le_bytes()[..], fields.as_flattened()].concat()
+        let mut section = [&id.to_le_bytes()[..], fields.as_flattened()].concat();
+        for layout in &self.earlier {
+            let fields = [layout.end, layout.fixed_width as u64, layout.tail_columns as u64];
+            section.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());
+        }
+        section
+    }
+
+    /// Returns the same rows for a stream that has gained columns.
+    pub(crate) fn with_added_columns(&self, shape: &Shape) -> DiskStream {
+        let Layout { fixed_width, tail_columns, .. } = self.shape.layout;
+        let mut disk = DiskStream { shape: shape.clone(), ..self.clone() };
+        disk.earlier.push(EarlierLayout { end: self.offsets.end, fixed_width, tail_columns });
+        disk
     }
 
     /// Iterates over the rows starting at offset `from`. Raises a [`DiskError`] instead of skipping a row.
@@ -85,10 +127,23 @@ impl DiskStream {
     fn decode(&self, key: &[u8], value: &[u8]) -> Option<DiskRow> {
         let (timestamp_us, rest) = value.split_first_chunk()?;
         let (hash_sum, image) = rest.split_first_chunk()?;
+        let offset = time_of_key(key) as u64;
+
+        let mut padded = RowBuf::default();
+        let padded_image;
+        let image = match self.earlier.iter().find(|layout| offset < layout.end) {
+            Some(layout) => {
+                let (fixed, tail) = image.split_at_checked(layout.fixed_width)?;
+                pad_row(&self.shape, RowRef { fixed, tail }, layout.tail_columns, &mut padded);
+                padded_image = [padded.fixed, padded.tail].concat();
+                &padded_image
+            }
+            None => image,
+        };
         let (row, rest) = split_row(&self.shape, image).ok()?;
 
         rest.is_empty().then(|| DiskRow {
-            offset: time_of_key(key) as u64,
+            offset,
             timestamp_us: i64::from_le_bytes(*timestamp_us),
             row: row.to_buf(),
             hash_sum: u64::from_le_bytes(*hash_sum),
@@ -134,7 +189,7 @@ impl DiskStream {
             batch.push(Change { key: &encode_time(offset as i64), prefix_len: 0, value: Some(&value) });
             self.offsets.end += 1;
             self.bytes += image_bytes(row) as u64;
-            self.hash_sum = self.hash_sum.wrapping_add(row_hash(row));
+            self.hash_sum = self.hash_sum.wrapping_add(stream_row_hash(&self.shape, row));
 
             if batch.bytes() >= batch_bytes || self.offsets.end == offsets.end {
                 self.tree = writer.write(Some(&self.tree), i64::MIN, &std::mem::take(&mut batch))?;
@@ -176,10 +231,16 @@ impl ReadSnapshot {
                 offsets: first..base.offsets.end,
                 bytes: base.size(first).1,
                 hash_sum: base.hash_sum,
+                earlier: base.earlier.iter().filter(|layout| first < layout.end).copied().collect(),
             },
-            None => {
-                DiskStream { tree: empty_tree(writer)?, shape, offsets: first..first, bytes: 0, hash_sum: 0 }
-            }
+            None => DiskStream {
+                tree: empty_tree(writer)?,
+                shape,
+                offsets: first..first,
+                bytes: 0,
+                hash_sum: 0,
+                earlier: Vec::new(),
+            },
         };
 
         let old_end = disk.offsets.end;

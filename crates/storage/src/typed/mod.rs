@@ -9,7 +9,7 @@ mod write;
 pub use index::{IndexRows, IndexScan, KeyValue};
 pub use scalar::{Scalar, is_null, load, load_nullable, null_check, store, store_nullable};
 pub use tail::{Change, Tail};
-pub use write::{delete_equal, extended, insert, update, update_fixed};
+pub use write::{append, delete_equal, extended, insert, update, update_fixed};
 
 use crate::{
     RowCow, Store, WriteError,

@@ -20,6 +20,16 @@ pub fn insert(store: &mut Store, table: TableId, row: RowRef<'_>, now_us: i64) -
     store.insert(table, row)
 }
 
+/// Appends a row to a stream and returns its offset.
+#[inline]
+pub fn append(store: &mut Store, stream: TableId, row: RowRef<'_>, now_us: i64) -> Result<u64, WriteError> {
+    if store.has_added_columns(stream) {
+        let row = extended(store, stream, row, now_us);
+        return store.append(stream, row.as_ref(), now_us);
+    }
+    store.append(stream, row, now_us)
+}
+
 /// Completes a row of the generated code with the defaults of the columns that were added later.
 #[cold]
 pub fn extended(store: &Store, table: TableId, row: RowRef<'_>, now_us: i64) -> RowBuf {

@@ -78,3 +78,65 @@ fn backlog_frees_memory_loads_in_small_slices_and_leaves_no_tree() {
     assert_eq!(store.expired_bytes(), 0);
     assert!(flusher.flush(&store.freeze()).unwrap().trees().is_empty());
 }
+
+#[test]
+fn added_columns_are_null_in_older_rows_wherever_they_are_stored() {
+    const TYPES: [&str; 6] = ["FLOAT", "VARCHAR(9)", "TINYINT", "DECIMAL", "VARCHAR(9)", "BIGINT"];
+
+    let mut random = SmallRng::seed_from_u64(2);
+    let mut flusher = Flusher::new(0);
+    flusher.moves_streams = true;
+    let mut stores = [new_store(), new_store()];
+    let mut expected = Vec::<Vec<Value>>::new();
+
+    for (number, column_type) in TYPES.iter().enumerate() {
+        let mut catalog = (**stores[0].catalog()).clone();
+        ddl::change(&mut catalog, &format!("ALTER STREAM s ADD COLUMN c{number} {column_type}")).unwrap();
+        let catalog = std::sync::Arc::new(catalog);
+        let columns = &catalog.table(0).columns;
+
+        // A flush that began before the change must not replace the extended rows.
+        let outdated = flusher.flush(&stores[0].freeze()).unwrap();
+        for store in &mut stores {
+            let mark = store.mark();
+            let digest = store.state_digest();
+            store.change_catalog(&catalog, 0).unwrap();
+            store.rollback_to(mark);
+            assert_eq!(store.state_digest(), digest);
+
+            flusher.without_reads(|| store.change_catalog(&catalog, 0)).unwrap();
+            store.release_to(store.mark());
+        }
+        stores[0].install(outdated);
+        expected.iter_mut().for_each(|row| row.push(Value::Null));
+
+        for _ in 0..3 {
+            for _ in 0..random.random_range(1..100) {
+                let row = Vec::from_iter(columns.iter().map(|column| {
+                    let value = if random.random() { Value::Null } else { random.random_range(0..9).into() };
+                    tollgate_schema::value::convert(&value, column.column_type).unwrap()
+                }));
+                for store in &mut stores {
+                    dynamic::insert(store, 0, &row, 0).unwrap();
+                    store.release_to(store.mark());
+                }
+                expected.push(row);
+            }
+
+            if random.random() {
+                flusher.spill(&mut stores[0]);
+            }
+            if random.random() {
+                stores[0] = flusher.reload(&stores[0]);
+            }
+
+            let rows = stores[0].stream_read(0, 0, usize::MAX);
+            let rows = rows.map(|(.., row)| tollgate_schema::record::decode_row(catalog.table(0), row.row()));
+            assert_eq!(Vec::from_iter(rows), expected);
+            assert_eq!(stores[0].state_digest(), stores[1].state_digest());
+            assert_eq!(stores[0].freeze().table_digest(0), stores[1].freeze().table_digest(0));
+        }
+    }
+
+    assert!(stores[0].memory()[0].disk_rows > 0);
+}

@@ -42,7 +42,7 @@ impl Builder {
     /// Builds the definitions of the stream and of its `EXPORT TO TOPIC` topic, if it has one.
     pub(in super::super) fn stream(&self, create: &CreateStream) -> Result<(TableDef, Option<TopicDef>)> {
         let columns = columns::columns(&create.name, &create.columns)?;
-        let layout = Layout::new(columns.iter().map(|column| column.column_type));
+        let layout = Layout::from_columns(&columns);
         let kind = TableKind::Stream { key: Vec::new(), topic: None };
         let mut stream = TableDef::new(create.name.text.clone(), kind, layout, columns);
         stream.export_target = create.target.as_ref().map(|target| target.text.clone());

@@ -12,8 +12,8 @@ use super::{
 
 /// Parses `TABLE t {ADD | DROP | ALTER | SET} … [CASCADE]` after `ALTER`.
 pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement> {
-    if !tokens.accept("TABLE") {
-        return Err(tokens.expected("TABLE or TASK"));
+    if !tokens.accept_any(&["TABLE", "STREAM"]) {
+        return Err(tokens.expected("TABLE, STREAM or TASK"));
     }
 
     let name = tokens.name("a table name")?;

@@ -390,3 +390,20 @@ fn unique_index_rejects_expressions_that_differ_from_queries() {
         assert!(error.message.starts_with("a view or index would"), "{error}");
     }
 }
+
+#[test]
+fn migration_adds_nullable_stream_columns_in_place() {
+    let stream = |columns: &str| parse(&format!("CREATE STREAM s EXPORT TO TOPIC t ({columns})")).unwrap();
+    let mut catalog = stream("a INTEGER");
+
+    for (columns, added) in
+        [("a INTEGER, b FLOAT", "B FLOAT"), ("a INTEGER, b FLOAT, c VARCHAR(2)", "C VARCHAR(2)")]
+    {
+        let wanted = stream(columns);
+        let statements = migration(&catalog, &wanted, true).statements;
+        assert_eq!(statements, [format!("ALTER STREAM S ADD COLUMN {added};")]);
+
+        change(&mut catalog, &statements[0]).unwrap();
+        assert_eq!(migration(&catalog, &wanted, true), Migration::default());
+    }
+}
