@@ -17,6 +17,7 @@ use tollgate_rules::{
 };
 use tollgate_schema::{
     decision_tables::LabelRow,
+    refinement::DeclaredType,
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -49,7 +50,7 @@ pub(crate) struct Aftermath<'a> {
 pub struct TrainingSet<'p> {
     pub(crate) policy: &'p Policy,
     /// The name and type of each column.
-    pub columns: Vec<(String, Type)>,
+    pub columns: Vec<(String, DeclaredType)>,
     /// The indexes of the event's values that precede the features.
     values: Vec<usize>,
 }
@@ -68,7 +69,7 @@ impl<'p> TrainingSet<'p> {
         }
 
         let mut values = Vec::new();
-        let mut columns = Vec::<(String, Type)>::new();
+        let mut columns = Vec::<(String, DeclaredType)>::new();
         let keys = sources.entities.iter().map(|entity| entity.value);
         let first = event.id.into_iter().chain([event.time]).chain(keys).chain(event.money);
         for value in first.chain(0..event.names.len()) {
@@ -76,21 +77,23 @@ impl<'p> TrainingSet<'p> {
             if !values.contains(&value) && computed.iter().all(|(known, _)| known != name) {
                 let prefix = if is_reserved(name) { "event." } else { "" };
                 values.push(value);
-                columns.push((format!("{prefix}{name}"), event.type_of(OutputField::Value(value))));
+                let declared = event.declared_types.get(value).copied();
+                let declared = declared.unwrap_or(event.type_of(OutputField::Value(value)).into());
+                columns.push((format!("{prefix}{name}"), declared));
             }
         }
 
-        columns.extend(computed.iter().map(|(name, column_type)| (name.to_string(), *column_type)));
+        columns.extend(computed.iter().map(|(name, column_type)| (name.to_string(), (*column_type).into())));
 
         // Training libraries do not accept decimals. An ID must remain exact.
         let ids = usize::from(values.first() == event.id.as_ref());
         for (_, column_type) in &mut columns[ids..] {
-            if *column_type == Type::Decimal {
-                *column_type = Type::Float;
+            if column_type.storage == Type::Decimal {
+                *column_type = Type::Float.into();
             }
         }
 
-        columns.extend(LABEL_COLUMNS.map(|(name, column_type)| (name.to_owned(), column_type)));
+        columns.extend(LABEL_COLUMNS.map(|(name, column_type)| (name.to_owned(), column_type.into())));
         Ok(TrainingSet { policy, columns, values })
     }
 
@@ -123,7 +126,7 @@ impl<'p> TrainingSet<'p> {
         budget::limit(budget::EVENT_STEPS, features).map_err(|error| Abort::user(error.to_string()))?;
         for (value, (_, column_type)) in row.iter_mut().zip(&self.columns) {
             // A model input goes through the same conversion before it is rounded to 32 bits.
-            if let (Value::Decimal(number), Type::Float) = (&*value, column_type) {
+            if let (Value::Decimal(number), Type::Float) = (&*value, column_type.storage) {
                 *value = Value::Float(number.to_f64());
             }
         }

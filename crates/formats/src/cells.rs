@@ -2,6 +2,7 @@
 
 use tollgate_schema::{
     catalog::TableDef,
+    refinement::DeclaredType,
     row::{RowRef, Slot, TAIL_NULL},
     types::Type,
     value::{Decimal, NULL_DECIMAL, NULL_FLOAT},
@@ -42,6 +43,7 @@ enum ColumnAccess {
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) column_type: Type,
+    pub(crate) declared: DeclaredType,
     pub(crate) nullable: bool,
     access: ColumnAccess,
 }
@@ -71,6 +73,7 @@ impl Column {
         Column {
             name: column.name.clone(),
             column_type: column.column_type,
+            declared: column.declared_type(),
             nullable: column.nullable,
             access,
         }

@@ -4,15 +4,18 @@ use crate::cells::Cell;
 use arrow_array::{
     ArrayRef,
     builder::{
-        ArrayBuilder, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
-        Int8Builder, Int16Builder, Int32Builder, Int64Builder, StringBuilder, TimestampMicrosecondBuilder,
+        ArrayBuilder, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float32Builder,
+        Float64Builder, Int8Builder, Int16Builder, Int32Builder, Int64Builder, StringBuilder,
+        TimestampMicrosecondBuilder,
     },
 };
 use arrow_schema::DataType;
 use tollgate_schema::{
+    refinement::{DeclaredType, Refinement},
     types::Type,
-    value::{Decimal, decimal::DECIMAL_SCALE},
+    value::{Decimal, decimal::DECIMAL_SCALE, timestamp::MICROS_PER_DAY},
 };
+use tollgate_sql::{Datum, SqlType, postgres};
 
 const DECIMAL: DataType = DataType::Decimal128(38, DECIMAL_SCALE as i8);
 
@@ -31,17 +34,25 @@ pub enum FieldType {
     SmallInt,
     Integer,
     BigInt,
+    Real,
     Float,
     /// A decimal with precision 38 and scale 12.
     Decimal,
+    /// A decimal with a declared precision and scale. Its cells have scale 12, as stored values do.
+    Numeric {
+        precision: u8,
+        scale: u8,
+    },
     /// A decimal with precision 38 and the given scale, at which its cells hold their unscaled values.
     ScaledDecimal(i8),
     /// Microseconds since 1970, in UTC.
     Timestamp,
     /// A timestamp without a time zone.
     LocalTimestamp,
-    /// Days since 1970.
+    /// A date, whose cells are timestamps at midnight.
     Date,
+    /// A time of day. It is written as text, because Spark rejects files that have Parquet's `TIME` type.
+    Time,
     Text,
     Binary,
 }
@@ -69,6 +80,23 @@ impl From<Type> for FieldType {
     }
 }
 
+impl From<DeclaredType> for FieldType {
+    fn from(declared: DeclaredType) -> FieldType {
+        match declared.refinement {
+            Some(Refinement::Numeric { precision, scale }) => {
+                // Stored values have at most 26 digits before the point, whatever the column declares.
+                let precision_max = 38 - DECIMAL_SCALE as u16 + u16::from(scale);
+                FieldType::Numeric { precision: precision.clamp(scale.into(), precision_max) as u8, scale }
+            }
+            Some(Refinement::Real) => FieldType::Real,
+            Some(Refinement::Date) => FieldType::Date,
+            Some(Refinement::Time(_)) => FieldType::Time,
+            Some(Refinement::LocalTimestamp(_)) => FieldType::LocalTimestamp,
+            _ => declared.storage.into(),
+        }
+    }
+}
+
 /// The buffered values of one column.
 pub(super) enum ColumnBuilder {
     Boolean(BooleanBuilder),
@@ -76,10 +104,14 @@ pub(super) enum ColumnBuilder {
     SmallInt(Int16Builder),
     Integer(Int32Builder),
     BigInt(Int64Builder),
+    Real(Float32Builder),
     Float(Float64Builder),
     Decimal(Decimal128Builder),
+    /// The values, and the divisor that converts a cell to their scale.
+    Numeric(Decimal128Builder, i128),
     Timestamp(TimestampMicrosecondBuilder),
     Date(Date32Builder),
+    Time(StringBuilder),
     Text(StringBuilder),
     Binary(BinaryBuilder),
 }
@@ -93,7 +125,10 @@ macro_rules! with_builder {
             ColumnBuilder::SmallInt($builder) => $body,
             ColumnBuilder::Integer($builder) => $body,
             ColumnBuilder::BigInt($builder) => $body,
+            ColumnBuilder::Real($builder) => $body,
             ColumnBuilder::Float($builder) => $body,
+            ColumnBuilder::Numeric($builder, _) => $body,
+            ColumnBuilder::Time($builder) => $body,
             ColumnBuilder::Decimal($builder) => $body,
             ColumnBuilder::Timestamp($builder) => $body,
             ColumnBuilder::Date($builder) => $body,
@@ -111,6 +146,13 @@ impl ColumnBuilder {
             FieldType::SmallInt => Self::SmallInt(Int16Builder::with_capacity(0)),
             FieldType::Integer => Self::Integer(Int32Builder::with_capacity(0)),
             FieldType::BigInt => Self::BigInt(Int64Builder::with_capacity(0)),
+            FieldType::Real => Self::Real(Float32Builder::with_capacity(0)),
+            FieldType::Numeric { precision, scale } => {
+                let data_type = DataType::Decimal128(precision, scale as i8);
+                let divisor = 10_i128.pow(DECIMAL_SCALE - u32::from(scale));
+                Self::Numeric(Decimal128Builder::with_capacity(0).with_data_type(data_type), divisor)
+            }
+            FieldType::Time => Self::Time(StringBuilder::with_capacity(0, 0)),
             FieldType::Float => Self::Float(Float64Builder::with_capacity(0)),
             FieldType::ScaledDecimal(scale) => Self::Decimal(
                 Decimal128Builder::with_capacity(0).with_data_type(DataType::Decimal128(38, scale)),
@@ -126,8 +168,8 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends a value. Booleans may be passed as 0 or 1, and dates as days since 1970. Returns `None` if the
-    /// column cannot represent the value.
+    /// Appends a value. Booleans may be passed as 0 or 1. Returns `None` if the column cannot represent the
+    /// value.
     #[inline(always)]
     pub(super) fn push(&mut self, cell: Cell<'_>) -> Option<()> {
         // Arrow's offsets have 32 bits, and its builders panic if they overflow.
@@ -139,7 +181,20 @@ impl ColumnBuilder {
             (Self::TinyInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
             (Self::SmallInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
             (Self::Integer(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
-            (Self::Date(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
+            (Self::Date(values), Cell::Timestamp(micros)) => {
+                values.append_value(micros.div_euclid(MICROS_PER_DAY).try_into().ok()?);
+            }
+            (Self::Time(values), Cell::Timestamp(micros)) => {
+                values.append_value(postgres::output(
+                    &Datum::Timestamp(micros),
+                    SqlType::Time,
+                    &postgres::UTC,
+                ));
+            }
+            (Self::Real(values), Cell::Float(number)) => values.append_value(number as f32),
+            (Self::Numeric(values, divisor), Cell::Decimal(number)) if number.0 % *divisor == 0 => {
+                values.append_value(number.0 / *divisor);
+            }
             (Self::BigInt(values), Cell::Integer(number)) => values.append_value(number),
             (Self::Float(values), Cell::Float(number)) => values.append_value(number),
             (Self::Float(values), Cell::Integer(number)) => values.append_value(number as f64),

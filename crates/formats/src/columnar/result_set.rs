@@ -3,7 +3,7 @@
 use super::{ColumnarError, ColumnarFormat, ColumnarWriter, Field, FieldType};
 use crate::cells::Cell;
 use std::io::Write;
-use tollgate_schema::value::{Decimal, decimal::DECIMAL_SCALE, timestamp::MICROS_PER_DAY};
+use tollgate_schema::value::{Decimal, decimal::DECIMAL_SCALE};
 use tollgate_sql::{Datum, Numeric, ResultSet, SqlType, postgres};
 
 impl From<SqlType> for FieldType {
@@ -11,7 +11,8 @@ impl From<SqlType> for FieldType {
         match sql_type {
             SqlType::Date => FieldType::Date,
             SqlType::LocalTimestamp => FieldType::LocalTimestamp,
-            SqlType::Time => SqlType::Text.into(),
+            SqlType::Time => FieldType::Time,
+            SqlType::Real => FieldType::Real,
             other => other.column_type().into(),
         }
     }
@@ -43,12 +44,24 @@ pub fn write_result_set<W: Write + Send>(
     let mut scales = vec![0; result.columns.len()];
     let mut fields = Vec::new();
     for (position, column) in result.columns.iter().enumerate() {
-        if column.sql_type == SqlType::Decimal {
-            scales[position] = decimal_scale(result, position);
-            fields.push(Field::new(&column.name, FieldType::ScaledDecimal(scales[position])));
-        } else {
-            fields.push(Field::new(&column.name, column.sql_type));
-        }
+        let field_type = match (column.sql_type, column.declared.map(FieldType::from)) {
+            (SqlType::Decimal, Some(declared @ FieldType::Numeric { .. })) => {
+                scales[position] = DECIMAL_SCALE as i8;
+                declared
+            }
+            (SqlType::Decimal, _) => {
+                scales[position] = decimal_scale(result, position);
+                FieldType::ScaledDecimal(scales[position])
+            }
+            // VoltDB's conventions return these types as their storage types.
+            (
+                SqlType::Timestamp,
+                Some(declared @ (FieldType::Date | FieldType::Time | FieldType::LocalTimestamp)),
+            )
+            | (SqlType::Float, Some(declared @ FieldType::Real)) => declared,
+            (other, _) => other.into(),
+        };
+        fields.push(Field::new(&column.name, field_type));
     }
 
     let mut writer = ColumnarWriter::new(format, fields, out)?;
@@ -74,13 +87,10 @@ pub fn write_result_set<W: Write + Send>(
                         reason: "the values need more than 38 digits; round them or cast to float".into(),
                     })?)
                 }
-                Datum::Timestamp(micros) if column.sql_type == SqlType::Date => {
-                    Cell::Integer(micros.div_euclid(MICROS_PER_DAY))
-                }
-                Datum::Timestamp(micros) if column.sql_type != SqlType::Time => Cell::Timestamp(*micros),
+                Datum::Timestamp(micros) => Cell::Timestamp(*micros),
                 Datum::Text(text) => Cell::Text(text.as_bytes()),
                 Datum::Binary(bytes) => Cell::Binary(bytes),
-                Datum::Timestamp(_) | Datum::Interval(_) | Datum::Array(_) | Datum::Jsonb(_) => {
+                Datum::Interval(_) | Datum::Array(_) | Datum::Jsonb(_) => {
                     text = postgres::output(datum, column.sql_type, &postgres::UTC);
                     Cell::Text(text.as_bytes())
                 }

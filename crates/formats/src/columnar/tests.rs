@@ -49,6 +49,53 @@ fn every_type_round_trips() {
 }
 
 #[test]
+fn stored_rows_keep_their_declared_types_and_load_back() {
+    use arrow_schema::{DataType, TimeUnit::Microsecond};
+    use tollgate_schema::{ddl, record::encode_row, row::RowBuf};
+
+    let columns = [
+        ("date", "1969-03-01", DataType::Date32),
+        ("time", "23:59:58.5", DataType::Utf8),
+        ("timestamp", "2025-03-01 01:02:03", DataType::Timestamp(Microsecond, None)),
+        ("timestamptz", "2025-03-01 01:02:03", DataType::Timestamp(Microsecond, Some("UTC".into()))),
+        ("real", "0.1", DataType::Float32),
+        ("numeric(10, 2)", "-12.34", DataType::Decimal128(10, 2)),
+        ("numeric(38, 0)", "10000000000000000000000000", DataType::Decimal128(26, 0)),
+    ];
+    let declarations = columns.iter().zip(0..).map(|((name, ..), number)| format!("c{number} {name}"));
+    let text = format!("CREATE TABLE t ({})", Vec::from_iter(declarations).join(", "));
+    let mut catalog = Default::default();
+    ddl::change(&mut catalog, ddl::Input { text: &text, dialect: ddl::Dialect::PostgreSql }).unwrap();
+    let table = catalog.table(0);
+
+    let assign = |values: Vec<Value>| {
+        let pairs = table.columns.iter().zip(values);
+        Vec::from_iter(pairs.map(|(column, value)| column.declared_type().assign(&value).unwrap()))
+    };
+    let values = assign(columns.iter().map(|(_, text, _)| Value::from(*text)).collect());
+    let mut row = RowBuf::default();
+    encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
+
+    let stored = StoredColumns::new(table);
+    let write = |format| {
+        let mut writer = ColumnarWriter::new(format, stored.fields(), Vec::new()).unwrap();
+        writer.push_stored(&stored, row.as_ref(), &[]).unwrap();
+        Bytes::from(writer.finish().unwrap())
+    };
+
+    let arrow =
+        arrow_ipc::reader::StreamReader::try_new(std::io::Cursor::new(write(ColumnarFormat::Arrow)), None);
+    let file = write(ColumnarFormat::Parquet);
+    let parquet = parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder::try_new(file.clone());
+    for schema in [arrow.unwrap().schema(), parquet.unwrap().schema().clone()] {
+        let types = Vec::from_iter(schema.fields().iter().map(|field| field.data_type()));
+        assert_eq!(types, Vec::from_iter(columns.iter().map(|(.., data_type)| data_type)));
+    }
+
+    assert_eq!(assign(rows_of(file).unwrap().remove(0)), values);
+}
+
+#[test]
 fn row_order_is_preserved_across_row_groups() {
     let row = |number: i64| vec![if number % 7 == 0 { Value::Null } else { Value::BigInt(number % 100) }];
     let rows: Vec<_> = (0..140_000).map(row).collect();

@@ -54,7 +54,7 @@ impl StoredColumns {
 
     /// Returns the fields with lowercase names, following the convention of data lake catalogs.
     pub fn fields(&self) -> impl Iterator<Item = Field> {
-        self.0.iter().map(|column| Field::new(column.name.to_lowercase(), column.column_type))
+        self.0.iter().map(|column| Field::new(column.name.to_lowercase(), column.declared))
     }
 }
 
@@ -86,8 +86,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
     }
 
     /// Adds a row of values.
-    #[cfg(test)]
-    pub(super) fn push_values(&mut self, row: &[Value]) -> Result<(), ColumnarError> {
+    pub fn push_values(&mut self, row: &[Value]) -> Result<(), ColumnarError> {
         self.check_width(row.len())?;
         for (position, value) in row.iter().enumerate() {
             self.push(position, cell_of(value))?;

@@ -588,6 +588,7 @@ fn values(table: &TableDef, id: TableId, supplied: &[usize], time: usize) -> Eve
             parameters: parameters.collect(),
             bounds: vec![InputBounds::default(); supplied.len()],
             rounded: rounded.collect(),
+            declared_types: columns().map(ColumnDef::declared_type).collect(),
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: supplied_time.unwrap_or(supplied.len()),
