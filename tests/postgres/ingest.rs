@@ -138,7 +138,8 @@ fn statements_up_to_sync_are_one_transaction() {
         ),
         (&["BEGIN", write, "ROLLBACK", count], "C BEGIN; C INSERT 0 1; C ROLLBACK; D 0; C SELECT 1; Z I", ""),
         (&["BEGIN", write, write, "COMMIT"], "C BEGIN; E 23505…; Z E", ""),
-        (&["BEGIN", write], "C BEGIN; E 25006…autocommit…; Z E", ""),
+        (&["BEGIN", write], "C BEGIN; C INSERT 0 1; Z T", ""),
+        (&["BEGIN", write, update], "C BEGIN; E 25006…autocommit…; Z E", ""),
         (&["BEGIN READ ONLY", write, "COMMIT"], "C BEGIN; E 25006…; Z E", ""),
         (&["BEGIN", "SET TRANSACTION READ ONLY", write, "COMMIT"], "C BEGIN; C SET; E 25006…; Z E", ""),
         (&[write, "DROP TABLE notes"], "E 0A000: this batch cannot be atomic…; Z I", ""),
@@ -164,6 +165,87 @@ fn statements_up_to_sync_are_one_transaction() {
         client.send("P", "named\0SELECT 1\0\0\0");
         assert_like(&client.sync(), response);
     }
+}
+
+#[test]
+fn plain_inserts_of_a_block_are_stored_at_commit_in_both_protocols() {
+    let (server, mut client) = start();
+    let mut other = PostgresClient::connect(server.postgres);
+    let two_rows = "INSERT INTO notes (id, words) VALUES (2, 'a'), (3, lower('B'))";
+    let duplicate = &insert(1)[..];
+
+    for is_simple in [true, false] {
+        for (next, response, end, rows) in [
+            (two_rows, "C INSERT 0 2; Z T", ("COMMIT", "C COMMIT"), "D 1|NULL; D 2|a; D 3|b"),
+            (two_rows, "C INSERT 0 2; Z T", ("ROLLBACK", "C ROLLBACK"), ""),
+            (duplicate, "C INSERT 0 1; Z T", ("COMMIT", "E 23505…rolled back"), ""),
+            ("INSERT INTO notes (nothing) VALUES (1)", "E 42703…; Z E", ("COMMIT", "C ROLLBACK"), ""),
+            // These could reveal that the first insert has not run.
+            ("SELECT COUNT(*) FROM notes", "E 25006…; Z E", ("COMMIT", "C ROLLBACK"), ""),
+            ("INSERT INTO notes (id) VALUES (2) RETURNING id", "E 25006…; Z E", ("COMMIT", "C ROLLBACK"), ""),
+            ("SAVEPOINT s", "E 25006…; Z E", ("COMMIT", "C ROLLBACK"), ""),
+        ] {
+            let mut run = |text: &str| {
+                if is_simple {
+                    return client.query(text);
+                }
+                client.pipeline(&[text]);
+                client.sync().replace("1; 2; ", "")
+            };
+
+            run("BEGIN");
+            assert_eq!(run(&insert(1)), "C INSERT 0 1; Z T");
+            assert_like(&run(next), response);
+            assert_eq!(take_notes(&mut other), "");
+
+            assert_like(&run(end.0), &format!("{}; Z I", end.1));
+            assert_eq!(take_notes(&mut other), rows, "{next}");
+        }
+    }
+}
+
+#[test]
+fn buffered_inserts_keep_the_declared_type_of_each_value() {
+    const OIDS: [u32; 4] = [21, 23, 701, 25];
+
+    let (_server, mut client) = start();
+    client.query("BEGIN");
+    for (id, (oid, value)) in OIDS.iter().zip([None, Some("70000"), Some("1.50"), Some("01")]).enumerate() {
+        let text = "s\0INSERT INTO notes (words, id) VALUES ($1, $2)\0\0\x01";
+        client.send("C", "Ss\0");
+        client.send("P", [text.as_bytes(), &oid.to_be_bytes()].concat());
+        assert_like(&client.run_prepared(&[value, Some(&id.to_string())]), "…C INSERT 0 1; Z T");
+    }
+
+    assert_eq!(client.query("COMMIT"), "C COMMIT; Z I");
+    assert_eq!(take_notes(&mut client), "D 0|NULL; D 1|70000; D 2|1.5; D 3|01");
+}
+
+#[test]
+fn buffered_inserts_may_exceed_the_row_limit_of_a_transaction() {
+    let (_server, mut client) = start();
+    client.prepare("INSERT INTO notes (words, id) VALUES ('loaded', $1 + 1)");
+
+    for (ids, response) in [
+        (Vec::from_iter((0..1_500).chain([7])), "E 23505: line 1501: duplicate key…; Z I"),
+        (Vec::from_iter(0..100_001), "C COMMIT; Z I"),
+    ] {
+        client.query("BEGIN");
+        for ids in ids.chunks(500) {
+            let mut messages = Vec::new();
+            for id in ids {
+                messages.extend(b"B\0\0\0\x17\0s\0\0\0\0\x01\0\0\0\x06");
+                messages.extend(format!("{id:06}\0\0E\0\0\0\x09\0\0\0\0\0").as_bytes());
+            }
+
+            client.send_bytes(&messages);
+            assert_eq!(client.sync(), "2; C INSERT 0 1; ".repeat(ids.len()) + "Z T");
+        }
+        assert_like(&client.query("COMMIT"), response);
+    }
+
+    let totals = "SELECT COUNT(*), MAX(id) FROM notes WHERE words = 'loaded'";
+    assert_like(&client.query(totals), "T; D 100001|100001; …");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn rollback_never_appears_to_undo_committed_write() {
             ("INSERT INTO notes (id) VALUES (NULL)", "E 23502…; Z I"),
             ("BEGIN", "C BEGIN; Z T"),
             (
-                "INSERT INTO notes (id) VALUES (1)",
+                "DELETE FROM notes",
                 "E 25006: cannot write inside…nothing was written…autocommit…; Z E",
             ),
             (count, "E 25P02…; Z E"),

@@ -19,6 +19,7 @@ pub(crate) mod node;
 pub(crate) mod postgres;
 pub(crate) mod postgres_client;
 pub(crate) mod programs;
+pub(crate) mod scores;
 pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod stream;

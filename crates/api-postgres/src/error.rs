@@ -20,6 +20,7 @@ pub(crate) mod code {
     pub(crate) const BAD_COPY_FORMAT: Code = "22P04";
     pub(crate) const CONSTRAINT_VIOLATION: Code = "23000";
     pub(crate) const ACTIVE_TRANSACTION: Code = "25001";
+    pub(crate) const OBJECT_IN_USE: Code = "55006";
     pub(crate) const READ_ONLY_TRANSACTION: Code = "25006";
     pub(crate) const NO_TRANSACTION: Code = "25P01";
     pub(crate) const FAILED_TRANSACTION: Code = "25P02";

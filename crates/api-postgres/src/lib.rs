@@ -12,6 +12,7 @@ mod error;
 mod link;
 mod login;
 pub mod message;
+mod plain_insert;
 mod reply;
 mod session;
 mod sessions;

@@ -1,7 +1,8 @@
 //! Transaction blocks.
 //!
 //! A partition never waits for a client, so a block can write only if its COMMIT arrives together with the
-//! writes. Many drivers open a block automatically, so other blocks are accepted but reject writes.
+//! writes, or if they are plain inserts, which can be buffered. Many drivers open a block automatically, so
+//! other blocks are accepted but reject writes.
 
 use crate::{
     command::Control,
@@ -32,9 +33,9 @@ pub(crate) struct Outcome {
 
 /// Returns the error for a write whose result the client awaits inside a transaction block.
 pub(crate) fn interactive_write() -> Error {
-    let message = "cannot write inside a transaction block because writes cannot be rolled back; nothing was \
-         written. Enable autocommit (in Spark, set isolationLevel to NONE). To make several writes \
-         atomic, send them in one message or batch, or use a stored procedure";
+    let message = "cannot write inside a transaction block, except with INSERT … VALUES statements that are \
+         followed only by COMMIT or ROLLBACK; nothing was written. Enable autocommit. To make several \
+         writes atomic, send them in one message or batch, or use a stored procedure";
     Error::new(code::READ_ONLY_TRANSACTION, message)
 }
 

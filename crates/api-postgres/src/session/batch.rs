@@ -5,20 +5,30 @@
 //! error, so to the client all later messages were skipped.
 //!
 //! A client that sends Flush and waits gets the results of a trial run. See [`Trial`].
+//!
+//! In a transaction block, plain inserts are acknowledged without running, and stay buffered until COMMIT,
+//! which reports their errors. Nothing that could observe them is allowed in the meantime.
 
-use super::{Outcome, PortalState, Session, Statement, engine::Arguments, entries::Entries};
+use super::{
+    Failure, Outcome, PortalState, Session, Statement, engine::Arguments, entries::Entries,
+    statement::change_tag,
+};
 use crate::{
     command::{Command, Control, Sql},
     error::{Error, Result, code},
     message::Formats,
+    plain_insert::PlainInsert,
     transaction::interactive_write,
 };
 use rustc_hash::FxHashMap;
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
 use tollgate_services::sql::{BatchMode, BatchStatement, StatementResult, Trial};
-use tollgate_sql::{Datum, ResultSet};
+use tollgate_sql::{Datum, ResultSet, SqlType};
 use tollgate_sys::offload;
+
+/// The number of buffered rows from which a transaction is stored like a COPY, which locks all partitions.
+const BULK_ROWS_MIN: usize = 1_000;
 
 /// The recorded statements of a transaction that has not ended yet.
 pub(super) struct PendingBatch {
@@ -27,6 +37,12 @@ pub(super) struct PendingBatch {
     /// The indexes in `statements`, by the address of the statement.
     indexes: FxHashMap<usize, usize>,
     entries: Entries,
+    /// Whether the batch is in a transaction block and consists of plain inserts.
+    is_buffered: bool,
+    /// For each parameter of the first buffered statement, the type of its values that were not NULL.
+    value_types: Vec<Option<SqlType>>,
+    /// The memory that is reserved for `unanswered`.
+    unanswered_bytes: usize,
     /// The last entries, whose results have not been sent.
     unanswered: Vec<Execution>,
     /// The prepared statements as the client knows them, if a held reply reports a change to them.
@@ -72,6 +88,13 @@ pub(super) fn as_call(command: &Command) -> Option<&Sql> {
     kind_of(command).filter(|(kind, _)| *kind == Kind::Call).map(|(_, sql)| sql)
 }
 
+pub(super) fn as_plain_insert(command: &Command) -> Option<PlainInsert> {
+    match command {
+        Command::Change { sql, .. } => PlainInsert::read(&sql.text),
+        _ => None,
+    }
+}
+
 pub(super) fn not_atomic() -> Error {
     let message = "this batch cannot be atomic: INSERT, UPDATE and DELETE can be followed only by each other \
                    and by queries, DDL only by DDL, and CALL or COPY by nothing; send them separately";
@@ -83,10 +106,50 @@ impl PendingBatch {
         kind_of(&statement.command).map_or("", |(_, sql)| &sql.text)
     }
 
+    /// Returns whether the entries are many rows for the same INSERT, to which the limits of COPY apply.
+    fn is_bulk_load(&self) -> bool {
+        self.is_buffered
+            && self.entries.count >= BULK_ROWS_MIN
+            && matches!(&self.statements[..], [only] if only.plain_insert == Some(PlainInsert { rows: 1 }))
+    }
+
+    /// Returns whether the first statement can run in place of `statement`, and if so, records the types of
+    /// `values`. Drivers prepare an INSERT again whenever a type changes, and give NULL a type of its own.
+    fn repeats_first(&mut self, statement: &Statement, values: &[Datum]) -> bool {
+        let types = || {
+            let pairs = values.iter().zip(&statement.sql_types);
+            pairs.map(|(value, sql_type)| (!value.is_null()).then_some(*sql_type))
+        };
+        let Some(first) = self.statements.first() else {
+            self.value_types = types().collect();
+            return true;
+        };
+
+        let is_compatible = |(new, known): (Option<SqlType>, &Option<SqlType>)| {
+            new.zip(*known).is_none_or(|(new, known)| new == known)
+        };
+        if first.command != statement.command || !types().zip(&self.value_types).all(is_compatible) {
+            return false;
+        }
+
+        for (new, known) in types().zip(&mut self.value_types) {
+            *known = known.or(new);
+        }
+        true
+    }
+
+    /// Reserves memory until the last entry has been answered.
+    fn reserve_for_reply(&mut self, bytes: usize) -> Result<()> {
+        self.reserve(bytes)?;
+        self.unanswered_bytes += bytes;
+        Ok(())
+    }
+
     fn reserve(&mut self, bytes: usize) -> Result<()> {
         let count_max = limits::POSTGRES_BATCH_STATEMENTS_MAX;
         let bytes_max = limits::POSTGRES_BATCH_BYTES_MAX;
-        if self.entries.count > count_max || self.entries.memory.bytes() + bytes > bytes_max {
+        let has_too_many = self.entries.count > count_max && !self.is_bulk_load();
+        if has_too_many || self.entries.memory.bytes() + bytes > bytes_max {
             let message = format!(
                 "a batch cannot exceed {count_max} statements or {} MiB; split it (in pandas, set chunksize) \
                  or use COPY",
@@ -152,6 +215,9 @@ impl Session {
                 statements: Vec::new(),
                 indexes: FxHashMap::default(),
                 entries: Entries::new(self.context.memory_pool.reservation()),
+                is_buffered: self.transaction.is_open(),
+                value_types: Vec::new(),
+                unanswered_bytes: 0,
                 unanswered: Vec::new(),
                 acknowledged_statements: None,
                 is_flush_requested: false,
@@ -160,9 +226,16 @@ impl Session {
             })
         });
 
-        let mut bytes = 2 * size_of::<Execution>() + execution.portal.len() + execution.formats.0.len();
-        let index = *batch.indexes.entry(Arc::as_ptr(statement).addr()).or_insert(batch.statements.len());
+        batch.is_buffered &= statement.plain_insert.is_some();
 
+        let index = if batch.is_buffered && batch.repeats_first(statement, values) {
+            0
+        } else {
+            *batch.indexes.entry(Arc::as_ptr(statement).addr()).or_insert(batch.statements.len())
+        };
+
+        let reply_bytes = 2 * size_of::<Execution>() + execution.portal.len() + execution.formats.0.len();
+        let mut bytes = 0;
         // The text is copied when the batch runs, and DDL is copied for each execution.
         if index == batch.statements.len() || kind == Kind::Schema {
             bytes += 2 * (size_of::<Statement>() + statement.bytes);
@@ -172,7 +245,45 @@ impl Session {
         batch.entries.push(index, values)?;
         batch.unanswered.push(execution);
         batch.reserve(bytes)?;
+        batch.reserve_for_reply(reply_bytes)?;
         Ok(PortalState::Recorded(batch.entries.count - 1))
+    }
+
+    /// Returns whether the batch consists of inserts that were acknowledged and wait for COMMIT.
+    pub(super) fn has_buffered_inserts(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.is_buffered && batch.unanswered.is_empty())
+    }
+
+    /// Buffers a plain insert of the simple query protocol.
+    pub(super) async fn buffer_insert(&mut self, text: &str) -> Outcome {
+        let statement = Arc::new(self.prepare(text, Vec::new()).await?);
+        let execution = Execution {
+            statement,
+            portal: String::new(),
+            formats: Formats::default(),
+            rows_max: None,
+            held_replies: Vec::new(),
+        };
+
+        self.record(execution, &[])?;
+        self.acknowledge_inserts().await
+    }
+
+    /// Sends the outstanding results of a batch of buffered inserts, without running it.
+    async fn acknowledge_inserts(&mut self) -> Outcome {
+        let Some(batch) = &mut self.batch else { return Ok(()) };
+        for Execution { statement, held_replies, .. } in std::mem::take(&mut batch.unanswered) {
+            let insert = statement.plain_insert.expect("only plain inserts are buffered");
+            self.link.replies.complete(&change_tag("INSERT", insert.rows));
+            self.link.replies.0.extend(held_replies);
+            self.link.flush_if_full().await?;
+        }
+
+        let freed = std::mem::take(&mut batch.unanswered_bytes);
+        batch.entries.memory.force_resize(batch.entries.memory.bytes() - freed);
+        batch.acknowledged_statements = None;
+        batch.is_flush_requested = false;
+        Ok(())
     }
 
     pub(super) fn is_holding_replies(&self) -> bool {
@@ -218,7 +329,7 @@ impl Session {
 
         let bytes = self.link.replies.0.len() - start;
         last.held_replies.extend(self.link.replies.0.drain(start..));
-        batch.reserve(2 * bytes)?;
+        batch.reserve_for_reply(2 * bytes)?;
 
         if !batch.is_flush_requested || self.link.has_message() {
             return Ok(());
@@ -229,21 +340,33 @@ impl Session {
         Ok(self.link.flush().await?)
     }
 
-    /// Runs the batch, if any, because the client waits. In a transaction block, that would be interactive.
+    /// Runs the batch, if any, because the client waits. In a transaction block, that would be interactive,
+    /// so only buffered inserts are answered.
     pub(super) async fn answer_outside_block(&mut self, mode: BatchMode) -> Outcome {
-        if self.batch.is_some() && self.transaction.is_open() {
-            return Err(interactive_write().into());
+        match &self.batch {
+            Some(batch) if batch.is_buffered => self.acknowledge_inserts().await,
+            Some(_) if self.transaction.is_open() => Err(interactive_write().into()),
+            _ => self.answer(mode).await,
         }
-        self.answer(mode).await
     }
 
     /// Ends the batch, if any, for COMMIT or ROLLBACK.
     pub(super) async fn end_batch(&mut self, control: &Control) -> Outcome {
         if *control == Control::Commit {
-            self.answer(BatchMode::Commit).await?;
+            // If all statements were answered, COMMIT itself receives the error, and must end the block.
+            let ends_block = self.has_buffered_inserts();
+            let outcome = self.answer(BatchMode::Commit).await;
+            if ends_block && let Err(Failure::Statement(error)) = outcome {
+                self.transaction.control(&Control::Rollback, &mut self.settings)?;
+                return Err(Error { position: None, ..error }.into());
+            }
+
+            outcome?;
             self.has_committed = false;
         } else if self.has_committed {
             return Err(not_atomic().into());
+        } else if self.batch.as_ref().is_some_and(|batch| batch.is_buffered) {
+            self.acknowledge_inserts().await?;
         } else if self.is_holding_replies() {
             self.answer(BatchMode::Trial).await?;
         }
@@ -266,7 +389,8 @@ impl Session {
 
         self.has_committed = mode == BatchMode::Commit;
         let answered = batch.entries.count - batch.unanswered.len();
-        let mut results = results.into_iter().skip(answered);
+        let skipped = if batch.is_bulk_load() { 0 } else { answered };
+        let mut results = results.into_iter().skip(skipped);
         let zone = self.settings.time_zone();
 
         for (execution, position) in batch.unanswered.drain(..).zip(answered..) {
@@ -319,6 +443,7 @@ impl Session {
         if call.columns.is_some() { vec![result] } else { Vec::new() }
     }
 
+    /// Returns the results of all entries or, for a bulk load, of the unanswered ones.
     async fn run_pending(
         &mut self,
         batch: &mut PendingBatch,
@@ -354,7 +479,17 @@ impl Session {
             column_types: statement.columns.iter().flatten().map(|column| column.sql_type).collect(),
         });
 
-        let results = self.run_batch(batch.entries.batch(mode, statements.collect(), batch.trial)).await?;
+        let mut statements = Vec::from_iter(statements);
+        for (declared, found) in statements[0].parameter_types.iter_mut().zip(&batch.value_types) {
+            *declared = found.unwrap_or(*declared);
+        }
+
+        if batch.is_bulk_load() {
+            self.run_batch(batch.entries.batch(BatchMode::Load, statements, None)).await?;
+            return Ok(Vec::from_iter(batch.unanswered.iter().map(|_| StatementResult::Change { rows: 1 })));
+        }
+
+        let results = self.run_batch(batch.entries.batch(mode, statements, batch.trial)).await?;
         if mode == BatchMode::Trial
             && let Some(trial) = &mut batch.trial
         {

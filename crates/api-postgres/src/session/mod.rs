@@ -1,7 +1,8 @@
 //! An authenticated session: the message loop, prepared statements and portals.
 //!
 //! `statement` executes commands, `engine` calls the SQL engine, `remote` forwards statements to the leader
-//! and `rows` sends results. `batch` and `copy_in` collect the writes of a transaction.
+//! and `rows` sends results. `batch` and `copy_in` collect the writes of a transaction, and `spark`
+//! refuses an overwrite that cannot be atomic.
 
 mod batch;
 mod codec;
@@ -11,6 +12,7 @@ mod entries;
 mod parameters;
 mod remote;
 mod rows;
+mod spark;
 mod statement;
 
 use crate::{
@@ -20,6 +22,7 @@ use crate::{
     link::Link,
     login,
     message::{Bind, Formats, Message, Startup, Target},
+    plain_insert::PlainInsert,
     reply::Signal,
     sessions::{Activity, Registration, Sessions},
     settings::Settings,
@@ -65,6 +68,8 @@ pub(crate) struct Session {
     copy_in: Option<Box<copy_in::CopyIn>>,
     /// Whether the current implicit transaction has committed a write. PostgreSQL could still roll it back.
     has_committed: bool,
+    /// The table whose existence the last prepared statement tested in the way that Spark does.
+    probed_table: Option<String>,
     /// Memory reserved for the current message.
     message_memory: Reservation,
     /// Memory reserved for prepared statements and portal parameters.
@@ -82,6 +87,7 @@ struct Statement {
     sql_types: Vec<SqlType>,
     /// Result columns as described to the client, if the statement returns rows.
     columns: Option<Vec<Column>>,
+    plain_insert: Option<PlainInsert>,
 }
 
 /// A statement with bound parameters or, once it has run, its unsent rows.
@@ -185,6 +191,7 @@ impl Session {
             batch: None,
             copy_in: None,
             has_committed: false,
+            probed_table: None,
         }
     }
 
@@ -361,13 +368,29 @@ impl Session {
         self.reserve_state("cursors", self.portals.len(), limits::POSTGRES_PORTALS_MAX, bytes)
     }
 
-    async fn parse(&mut self, name: &str, text: &str, mut parameter_types: Vec<u32>) -> Result<()> {
+    async fn parse(&mut self, name: &str, text: &str, parameter_types: Vec<u32>) -> Result<()> {
         if name.is_empty() {
             self.statements.remove(name);
         } else if self.statements.contains_key(name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(code::DUPLICATE_STATEMENT, message));
         }
+
+        let statement = self.prepare(text, parameter_types).await?;
+        self.reserve_state(
+            "prepared statements",
+            self.statements.len(),
+            limits::POSTGRES_PREPARED_MAX,
+            statement.bytes,
+        )?;
+
+        self.statements.insert(name.to_string(), Arc::new(statement));
+        self.link.replies.signal(Signal::ParseComplete);
+        Ok(())
+    }
+
+    async fn prepare(&mut self, text: &str, mut parameter_types: Vec<u32>) -> Result<Statement> {
+        self.check_overwrite(text)?;
 
         let mut commands = command::read_all(text)?;
         let (range, command) = commands.pop().unwrap_or((0..0, Command::Empty));
@@ -406,17 +429,9 @@ impl Session {
             columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
         let bytes =
             text.len() + size_of_val(&parameter_types[..]) + size_of_val(&sql_types[..]) + column_bytes;
-        self.reserve_state(
-            "prepared statements",
-            self.statements.len(),
-            limits::POSTGRES_PREPARED_MAX,
-            bytes,
-        )?;
 
-        let statement = Statement { command, offset, bytes, parameter_types, sql_types, columns };
-        self.statements.insert(name.to_string(), Arc::new(statement));
-        self.link.replies.signal(Signal::ParseComplete);
-        Ok(())
+        let plain_insert = batch::as_plain_insert(&command);
+        Ok(Statement { command, offset, bytes, parameter_types, sql_types, columns, plain_insert })
     }
 
     async fn bind(&mut self, bind: Bind<'_>) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use super::{
     Outcome, Portal, PortalState, Session,
-    batch::{as_call, not_atomic},
+    batch::{as_call, as_plain_insert, not_atomic},
     engine::Arguments,
     revoked_portal,
     rows::{self, Cursor},
@@ -24,7 +24,7 @@ use tollgate_sql::{Column, ResultSet, SqlType};
 type Script = [(Range<usize>, Command)];
 
 /// Returns PostgreSQL's command tag for a statement that affected `rows` rows.
-fn change_tag(tag: &str, rows: u64) -> String {
+pub(super) fn change_tag(tag: &str, rows: u64) -> String {
     match tag {
         "INSERT" | "UPSERT" => format!("INSERT 0 {rows}"),
         "UPDATE" | "DELETE" => format!("{tag} {rows}"),
@@ -47,7 +47,7 @@ impl Session {
     }
 
     pub(super) async fn query(&mut self, text: &str) -> Outcome {
-        if self.batch.is_some() {
+        if self.batch.is_some() && !self.has_buffered_inserts() {
             return Err(Error::new(
                 code::NOT_SUPPORTED,
                 "end a batch with Sync before you send a simple query",
@@ -60,6 +60,20 @@ impl Session {
         let script = command::read_all(text)?;
         if script.is_empty() {
             self.link.replies.signal(Signal::EmptyQuery);
+        }
+
+        match &script[..] {
+            [(_, command)] if self.transaction.is_open() && as_plain_insert(command).is_some() => {
+                return self.buffer_insert(text).await;
+            }
+            [(_, Command::Transaction(control @ (Control::Commit | Control::Rollback)))]
+                if self.batch.is_some() =>
+            {
+                self.end_batch(control).await?;
+            }
+            [] | [(_, Command::Deallocate(_))] => {}
+            _ if self.batch.is_some() => return Err(interactive_write().into()),
+            _ => {}
         }
 
         let is_alone = script.len() == 1;

@@ -275,7 +275,8 @@ pub(super) async fn attempt(
         // The monitor owns the reservation for the encoded rows.
         let mut monitor = job.context.monitor();
         let load = insert.into_bulk_load(
-            batch.entries(),
+            // Buffered inserts have no line numbers, and are identified by their position.
+            batch.entries().zip(1..).map(|((line, values), position)| (line.max(position), values)),
             bytes_max,
             &job.catalog,
             &mut job.environment(&mut monitor),
