@@ -82,10 +82,10 @@ type Consumer<'c> = &'c mut dyn FnMut(&Replayed<'_>, &mut Measurements<'_>) -> R
 /// The metrics of one policy in a backtest, whether on a server or offline.
 pub(crate) struct Measurements<'a> {
     policy: &'a Policy,
-    comparison: Comparison,
+    pub(crate) comparison: Comparison,
     /// The number of decisions with any difference, such as in the score, reasons or matched rules.
-    differing: u64,
-    scores: Scores,
+    pub(crate) differing: u64,
+    pub(crate) scores: Scores,
 }
 
 impl<'a> Measurements<'a> {
@@ -173,13 +173,17 @@ impl Backtest<'_> {
                 )?;
 
                 progress.advance((partition.decisions(&policies) - replay.chronology.count) as u64)?;
-                replay.run(&mut tallies, progress, consumer)?;
+                replay.run(&mut tallies, &mut gaps, progress, consumer)?;
             }
         } else {
             let replay = self.prepare(snapshot, &shared, &mut tallies, &mut gaps, progress)?;
             progress.begin("judging", Some(replay.chronology.count as u64));
-            replay.run(&mut tallies, progress, consumer)?;
+            replay.run(&mut tallies, &mut gaps, progress, consumer)?;
         }
+
+        // An empty table has no values that could come from the future.
+        gaps.current_values
+            .retain(|(table, _), _| snapshot.catalog().find(table).is_some_and(|id| snapshot.count(id) > 0));
 
         let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect());
         result.warnings.extend(gaps.check(self.pack, self.candidate.is_none())?);
@@ -299,13 +303,6 @@ impl Backtest<'_> {
 
         let arrivals = sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
-
-        if chronology.first_unflagged_us.is_some() {
-            let entities = readers.iter().flat_map(|policy| &policy.sources.entities);
-            let tables =
-                entities.filter(|entity| !entity.row_columns.is_empty()).filter_map(|entity| entity.row);
-            gaps.current_rows.extend(tables.map(|table| catalog.table(table).name.clone()));
-        }
 
         gaps.stored += chronology.count;
         gaps.imported += chronology.imported;
@@ -433,6 +430,7 @@ impl Replay {
     fn run(
         mut self,
         tallies: &mut [PolicyResults<'_>],
+        gaps: &mut Gaps,
         progress: &mut dyn Progress,
         consumer: Consumer<'_>,
     ) -> Result<(), Abort> {
@@ -478,6 +476,12 @@ impl Replay {
                     |error| Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id()))),
                 )?;
             }
+        }
+
+        for (&(table, column), events) in &self.sandbox.unrecorded {
+            let table = self.sandbox.store.catalog().table(table);
+            let names = (table.name.clone(), table.columns[column].name.clone());
+            *gaps.current_values.entry(names).or_default() += events;
         }
 
         progress.advance(left as u64)
@@ -597,7 +601,7 @@ impl Sandbox {
 
     /// Frees the list and ledger entries that no later decision can read. They are retained for an extra
     /// week, for which a paused import can hold them on the server.
-    fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
+    pub(crate) fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
         const ROWS_MAX: usize = 1000;
 
         for table in [TollgateLists::ID, TollgateActiveLedgers::ID] {
@@ -708,14 +712,5 @@ impl Sandbox {
 }
 
 pub(crate) fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
-    let mut tables = BTreeSet::new();
-    for policy in policies {
-        for (entity, path) in policy.sources.entities.iter().enumerate() {
-            let read = (0..path.histories.len())
-                .filter(|history| policy.logic.program.reads_history(entity, *history));
-            tables.extend(read.map(|history| path.histories[history].table).chain(path.row));
-        }
-    }
-
-    tables
+    policies.iter().flat_map(|policy| policy.tables_read()).collect()
 }

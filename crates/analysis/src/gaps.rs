@@ -1,6 +1,6 @@
 //! Reports the data that a backtest on a server could not use.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_procedures::abort::Abort;
 
 /// The data that a backtest found and skipped, summed over all partitions.
@@ -18,8 +18,9 @@ pub(crate) struct Gaps {
     pub(crate) without_label_time: usize,
     /// The tables whose labels are read, but that have rows which are copied instead of replayed.
     pub(crate) copied_labels: BTreeSet<String>,
-    /// The entity tables that rules read for decisions which did not store the values that they saw.
-    pub(crate) current_rows: BTreeSet<String>,
+    /// The number of events whose decisions did not record a value that the replay read, by the names of the
+    /// entity table and the column.
+    pub(crate) current_values: BTreeMap<(String, String), u64>,
 }
 
 impl Gaps {
@@ -68,8 +69,12 @@ impl Gaps {
                  which can overstate their accuracy"
             )
         }));
-        warnings.extend(self.current_rows.iter().map(|table| {
-            format!("for unflagged decisions, which are not stored, rules saw the current rows of {table}")
+        warnings.extend(self.current_values.iter().map(|((table, column), events)| {
+            format!(
+                "events for which rules saw the current value of {table}.{column}: {events}; the value at \
+                 the time was not recorded, so this can leak the future and overstate accuracy; store \
+                 scores with their time in a history table, or choose a period whose decisions read the column"
+            )
         }));
         Ok(warnings)
     }
