@@ -220,6 +220,69 @@ fn offline_run_expires_rows_and_fires_delayed_rules() {
 }
 
 #[test]
+fn dates_and_times_keep_their_declared_types() {
+    let schema = SCHEMA.replace(
+        "cents INTEGER NOT NULL,",
+        "cents INTEGER NOT NULL, born PG_CATALOG.DATE, opens PG_CATALOG.TIME,",
+    );
+    let workspace = Workspace::new(&schema, "", &FEATURES[..1]);
+    workspace.write("e.csv", "id,at,customer_id,cents,born,opens\na,2026-03-01,1,2,1969-12-31,09:30:00\n");
+
+    let rows = workspace.export("--events e.csv");
+    assert_eq!(rows[0][5..7], [Value::Timestamp(-24 * HOUR_US), "09:30:00".into()]);
+}
+
+/// Features with short windows. The third depends on the order of rows with equal timestamps.
+const BOUNDED_FEATURES: [&str; 3] = [
+    r#"shop.payments.within("8h").filter(p, p.label == "fraud").size()"#,
+    r#"customer.payments.this("day").sum(p, p.cents)"#,
+    r#"customer.payments.within("5h").recent(2).sum(p, p.cents)"#,
+];
+
+/// Returns `count` events in random order, within `hours`.
+fn random_events(count: u32, hours: i64, shops: u32) -> String {
+    let random = &mut SmallRng::seed_from_u64(1);
+    let lines = (0..count).map(|id| {
+        let at_us = START_US + random.random_range(0..hours) * HOUR_US;
+        let known_us = at_us + random.random_range(0..20) * HOUR_US;
+        let label = ["", "fraud", "genuine"][random.random_range(0..3)];
+        let [customer, shop, cents] = [20, shops, 1000].map(|limit| random.random_range(0..limit));
+        format!("{id},{},{customer},{shop},{cents},{label},{known_us}\n", iso(at_us))
+    });
+    format!("id,at,customer_id,shop_id,cents,label,known\n{}", String::from_iter(lines))
+}
+
+/// Returns the values of the first `count` features in an export of `events`.
+fn feature_values(schema: &str, features: &[&str], count: usize, events: &str) -> Vec<Vec<Value>> {
+    let workspace = Workspace::new(schema, "", features);
+    workspace.write("e.csv", events);
+    let rows = workspace.export("--events e.csv --label-time known");
+    rows.iter().map(|row| row[5..][..count].to_vec()).collect()
+}
+
+#[test]
+fn removing_rows_outside_all_windows_changes_no_feature() {
+    let events = random_events(1200, 150, 4);
+    let keyed = SCHEMA.replace("(16));", "(16), PRIMARY KEY (customer_id, id));");
+    let actions = r#"customer.payments.within("1h").exists(p, p.action == "REVIEW")"#;
+
+    for schema in [SCHEMA, &keyed] {
+        // Reading actions requires a store, which retains all rows if a window is unbounded.
+        let [plain, stored, retained] = [&[][..], &[actions], &[FEATURES[8]]]
+            .map(|others| feature_values(schema, &[&BOUNDED_FEATURES, others].concat(), 3, &events));
+        assert!(plain == retained && stored == retained, "{schema}");
+    }
+}
+
+#[test]
+fn a_hot_key_continues_with_running_totals() {
+    let events = random_events(4500, 6, 1);
+    let [plain, stored] = [&BOUNDED_FEATURES[..1], &[BOUNDED_FEATURES[0], FEATURES[8]]]
+        .map(|features| feature_values(SCHEMA, features, 1, &events));
+    assert!(plain.len() == 4500 && plain == stored);
+}
+
+#[test]
 fn problems_in_event_files_are_reported() {
     let workspace = Workspace::new(SCHEMA, "", &FEATURES[..8]);
     let header = "id,at,customer_id,cents";

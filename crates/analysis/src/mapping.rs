@@ -1,5 +1,7 @@
 //! Maps the columns of a file to a policy's event, for imports and offline runs.
 
+mod exported;
+
 use crate::{
     numbers::plain_number,
     times::{parse_clock, parse_time, parse_with},
@@ -16,6 +18,7 @@ use tollgate_rules::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    refinement::Refinement,
     suggest::{did_you_mean, nearest},
     types::Type,
     value::{Value, check_text_length, convert},
@@ -83,6 +86,8 @@ pub struct ColumnMapping {
     label: Option<(usize, Type)>,
     label_time: Option<usize>,
     pub(crate) action: Option<usize>,
+    /// Set if the file holds the decisions of a Parquet export.
+    exported: Option<exported::ExportedColumns>,
 }
 
 /// Returns whether any of `policies` reads a column of a table through a history.
@@ -320,6 +325,9 @@ impl ColumnMapping {
         let event = &policy.event;
         let mut options = policy.import.with(overrides);
         check_sizes(headers, &options)?;
+        if headers.iter().any(|name| name == tollgate_schema::lake::EVENT) {
+            return ColumnMapping::for_export(policy, policies, catalog, headers, overrides);
+        }
 
         let repeated = headers;
         let headers = &unique_headers(headers)[..];
@@ -432,6 +440,7 @@ impl ColumnMapping {
             label,
             label_time,
             action,
+            exported: None,
         })
     }
 
@@ -447,9 +456,20 @@ impl ColumnMapping {
 
     /// Returns the indexes of the columns from which event values are read.
     pub fn event_columns(&self) -> Vec<usize> {
+        if let Some(columns) = &self.exported {
+            return columns.values.iter().flatten().copied().collect();
+        }
+
         let column =
             |origin: &Origin| if let Origin::Column(column, _) = origin { Some(*column) } else { None };
         self.fields.iter().filter_map(column).chain(self.time_column).chain(self.time_parts.clone()).collect()
+    }
+
+    /// Returns the indexes of all columns that [`ColumnMapping::read`] reads.
+    pub fn used_columns(&self) -> impl Iterator<Item = usize> {
+        let policy = self.exported.as_ref().and_then(|columns| columns.policy);
+        let others = [self.label.map(|(column, _)| column), self.label_time, self.action, policy];
+        self.event_columns().into_iter().chain(others.into_iter().flatten())
     }
 
     /// Converts a row. `cell` returns the text of a column, or `None` for NULL. `number` counts the rows of
@@ -466,6 +486,10 @@ impl ColumnMapping {
         cell: impl Fn(usize) -> Option<&'r str>,
         mut buffer: Vec<Value>,
     ) -> Result<PastEvent<'r>, RowError> {
+        if let Some(columns) = &self.exported {
+            return self.read_exported(columns, policy, cell, buffer);
+        }
+
         let event = &policy.event;
         let nulls = self.options.nulls.as_deref().unwrap_or_default();
         let cell = |column: usize| cell(column).filter(|text| nulls.iter().all(|null| null != text.trim()));
@@ -498,6 +522,7 @@ impl ColumnMapping {
             buffer.push(match *origin {
                 Origin::Column(column, conversion) => self
                     .value(column, cell(column), conversion, field)
+                    .or_else(|reason| time_of_day(policy, field, cell(column)).ok_or(reason))
                     .map_err(|reason| invalid(column, reason))?,
                 Origin::TimeParts => split_us.map_or(Value::Null, Value::Timestamp),
                 Origin::RowId => self.row_id(number, cell, policy),
@@ -681,4 +706,12 @@ fn label_text(text: &str, label_type: Type) -> Result<Cow<'_, str>, String> {
         (_, [b'0'..=b'9']) if label_type.is_integer() => Ok(text.into()),
         _ => Ok(parse(text, label_type)?.to_string().into()),
     }
+}
+
+/// Parses a time without a date, if `field` is a TIME column.
+fn time_of_day(policy: &Policy, field: &Parameter, text: Option<&str>) -> Option<Value> {
+    let position = policy.event.parameters.iter().position(|parameter| parameter.name == field.name)?;
+    let declared = policy.event.declared_types[position];
+    let is_time = matches!(declared.refinement, Some(Refinement::Time(_)));
+    declared.assign(&text.filter(|_| is_time)?.into()).ok()
 }

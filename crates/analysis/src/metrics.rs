@@ -7,6 +7,7 @@ use crate::results::{
     OutcomePerformance, PolicyPerformance, RulePerformance, RulesetComparison, UnknownEvents,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
 use tollgate_casework::{explanation::numeric, responses::Numeric};
 use tollgate_learning::estimates::{Counts, Truth};
@@ -70,8 +71,8 @@ impl<'a> Sample<'a> {
 }
 
 /// The earliest few events by decision time, regardless of insertion order.
-#[derive(Default)]
-struct Examples(BTreeMap<(i64, DecisionId), ExampleEvent>);
+#[derive(Default, Serialize, Deserialize)]
+struct Examples(#[serde(with = "pairs")] BTreeMap<(i64, DecisionId), ExampleEvent>);
 
 impl Examples {
     fn add(&mut self, sample: &Sample<'_>) {
@@ -92,13 +93,20 @@ impl Examples {
         );
     }
 
+    fn merge(&mut self, other: Examples) {
+        self.0.extend(other.0);
+        while self.0.len() > EXAMPLES_MAX {
+            self.0.pop_last();
+        }
+    }
+
     fn to_vec(&self) -> Vec<ExampleEvent> {
         self.0.values().cloned().collect()
     }
 }
 
 /// An event count and total amount.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Total {
     events: u64,
     money: i128,
@@ -110,13 +118,18 @@ impl Total {
         self.money = self.money.saturating_add(sample.money.0);
     }
 
+    fn merge(&mut self, other: Total) {
+        self.events += other.events;
+        self.money = self.money.saturating_add(other.money);
+    }
+
     fn money(self) -> Option<Numeric> {
         Decimal::from_unscaled(self.money).and_then(|money| numeric(&Value::Decimal(money)))
     }
 }
 
 /// Totals for a set of events and for its fraudulent subset.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct FraudTotals {
     all: Total,
     frauds: Total,
@@ -132,6 +145,12 @@ impl FraudTotals {
         }
     }
 
+    fn merge(&mut self, other: FraudTotals) {
+        self.all.merge(other.all);
+        self.frauds.merge(other.frauds);
+        self.counts.merge(other.counts);
+    }
+
     fn metrics(self, overall: FraudTotals) -> DetectionMetrics {
         DetectionMetrics {
             hits: self.all.events,
@@ -143,7 +162,7 @@ impl FraudTotals {
     }
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct RuleMetrics {
     hits: FraudTotals,
     /// The number of matched events that were not accepted.
@@ -155,7 +174,7 @@ pub(crate) struct RuleMetrics {
 }
 
 /// The performance metrics of one policy version.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Scorecard {
     all: FraudTotals,
     declined: FraudTotals,
@@ -225,6 +244,37 @@ impl Scorecard {
             if sample.evidence.truth != Truth::Genuine {
                 rule.last_possible_fraud_us = rule.last_possible_fraud_us.max(Some(at_us));
             }
+        }
+    }
+
+    fn merge(&mut self, other: Scorecard) {
+        let Scorecard { all, declined, control_group, unknown, outcomes, reviews, days, .. } = other;
+        self.all.merge(all);
+        self.declined.merge(declined);
+        self.control_group.merge(control_group);
+        self.unknown.stopped += unknown.stopped;
+        self.unknown.in_review += unknown.in_review;
+        self.unknown.recent += unknown.recent;
+        self.reviews += reviews;
+        self.days.extend(days);
+
+        let times_us = self.times_us.into_iter().chain(other.times_us);
+        self.times_us = times_us.reduce(|left, right| (left.0.min(right.0), left.1.max(right.1)));
+        self.reasons.extend(other.reasons);
+        self.minor_units = self.minor_units.or(other.minor_units);
+        self.missed.merge(other.missed);
+
+        for (currency, totals) in outcomes {
+            let known = self.outcomes.entry(currency).or_default();
+            known.iter_mut().zip(totals).for_each(|(known, totals)| known.merge(totals));
+        }
+
+        for (name, RuleMetrics { hits, declines, unique_catches, last_possible_fraud_us }) in other.rules {
+            let rule = self.rules.entry(name).or_default();
+            rule.hits.merge(hits);
+            rule.declines += declines;
+            rule.unique_catches += unique_catches;
+            rule.last_possible_fraud_us = rule.last_possible_fraud_us.max(last_possible_fraud_us);
         }
     }
 
@@ -302,19 +352,21 @@ impl Scorecard {
 }
 
 /// The events whose action would change from one value to another.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Change {
     total: Total,
+    #[serde(with = "pairs")]
     by_label: BTreeMap<Option<String>, Total>,
     entities: FxHashSet<String>,
     examples: Examples,
 }
 
 /// A comparison of the actual decisions with the results of other rules on the same events.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Comparison {
     pub(crate) before: Scorecard,
     pub(crate) after: Scorecard,
+    #[serde(with = "pairs")]
     changes: BTreeMap<(String, String), Change>,
 }
 
@@ -336,6 +388,22 @@ impl Comparison {
             change.by_label.entry(sample.label.map(str::to_string)).or_default().add(sample);
             change.entities.insert(sample.entity_key());
             change.examples.add(sample);
+        }
+    }
+
+    /// Adds the comparison of other events.
+    pub(crate) fn merge(&mut self, other: Comparison) {
+        self.before.merge(other.before);
+        self.after.merge(other.after);
+
+        for (actions, Change { total, by_label, entities, examples }) in other.changes {
+            let change = self.changes.entry(actions).or_default();
+            change.total.merge(total);
+            change.entities.extend(entities);
+            change.examples.merge(examples);
+            for (label, total) in by_label {
+                change.by_label.entry(label).or_default().merge(total);
+            }
         }
     }
 
@@ -363,5 +431,24 @@ impl Comparison {
             after: self.after.result(),
             changes: changes.collect(),
         }
+    }
+}
+
+/// Serializes a map as a list, because the keys of a JSON object must be strings.
+mod pairs {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use std::collections::BTreeMap;
+
+    pub(super) fn serialize<S: Serializer>(
+        map: &BTreeMap<impl Serialize, impl Serialize>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'d, K: Deserialize<'d> + Ord, V: Deserialize<'d>, D: Deserializer<'d>>(
+        deserializer: D,
+    ) -> Result<BTreeMap<K, V>, D::Error> {
+        Vec::<(K, V)>::deserialize(deserializer).map(BTreeMap::from_iter)
     }
 }

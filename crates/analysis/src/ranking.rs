@@ -129,7 +129,7 @@ const PROBABILITY_SHIFT: u32 = 44;
 /// The events of one score. They sort by day and descending score. The other key parts make the order
 /// deterministic.
 pub(crate) struct ScoredEvents {
-    events: Sorter<5>,
+    pub(crate) events: Sorter<5>,
     /// The number of events per day.
     days: BTreeMap<i32, usize>,
     unscored: u64,
@@ -147,14 +147,24 @@ impl ScoredEvents {
 
     pub(crate) fn push(&mut self, ScoredEvent { score, money, entity, day, evidence }: ScoredEvent) {
         // Adding zero turns -0.0 into 0.0.
-        let rank = !ordered(total_order((score + 0.0).to_bits().cast_signed()));
-        let last = u64::from(evidence.per_million) << PROBABILITY_SHIFT
-            | (evidence.truth as u64) << TRUTH_SHIFT
-            | self.events.inserts();
-        self.events.insert([ordered(day.into()), rank, entity, money.to_bits(), last], &[]);
-        *self.days.entry(day).or_default() += 1;
-        self.unscored += u64::from(score == UNSCORED);
+        let rank = rank_of(score + 0.0);
+        let last =
+            u64::from(evidence.per_million) << PROBABILITY_SHIFT | (evidence.truth as u64) << TRUTH_SHIFT;
+        self.push_key([ordered(day.into()), rank, entity, money.to_bits(), last]);
     }
+
+    /// Adds an event by its sort key, which may come from another set of events.
+    pub(crate) fn push_key(&mut self, [day, rank, entity, money, last]: [u64; 5]) {
+        let last = last >> TRUTH_SHIFT << TRUTH_SHIFT | self.events.inserts();
+        self.events.insert([day, rank, entity, money, last], &[]);
+        *self.days.entry(signed(day) as i32).or_default() += 1;
+        self.unscored += u64::from(rank == rank_of(UNSCORED));
+    }
+}
+
+/// Returns a key part that sorts by descending score.
+fn rank_of(score: f64) -> u64 {
+    !ordered(total_order(score.to_bits().cast_signed()))
 }
 
 /// The events of one day by descending score, which can be read repeatedly.

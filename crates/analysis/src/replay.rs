@@ -6,18 +6,23 @@
 use crate::{
     evidence::{Evidence, LabelClock},
     import,
-    offline::histories::{History, PrebuiltInputs},
+    offline::windows::EventWindows,
     spill::{Scratch, or_raise},
 };
-use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc};
-use tollgate_cel::Observations;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    rc::Rc,
+    sync::Arc,
+};
+use tollgate_cel::{Observations, budget};
 use tollgate_procedures::{abort::Abort, interrupt::Checkpoint};
 use tollgate_rules::{
     Policy,
     model::{DecisionId, Evaluation, Rule},
     runtime::{
         buffers::Buffers,
-        evaluation::{Hits, evaluate},
+        evaluation::{Hits, evaluate, evaluate_with},
         inputs::{StoreInputs, Stores},
         label_times::LabelLogs,
         output_rows::{self, OtherColumns},
@@ -41,12 +46,31 @@ use tollgate_storage::{
 #[derive(Clone, Copy)]
 pub(crate) enum Origin<'a> {
     Stored(StoredOrigin<'a>),
-    File,
-    /// The event at `index` of a file whose histories are prebuilt, so that nothing needs to be written.
-    Prebuilt {
-        histories: &'a [History],
-        index: usize,
-    },
+    File(FileOrigin<'a>),
+}
+
+/// The context of an event from a file.
+#[derive(Clone, Copy)]
+pub(crate) struct FileOrigin<'a> {
+    /// The histories, if they are not in the store, so that nothing needs to be written.
+    pub(crate) windows: Option<EventWindows<'a>>,
+    /// The queries to run, if the sandbox has the results of the others already.
+    pub(crate) queries: Option<&'a [bool]>,
+    /// Whether the event's row gets the original action.
+    pub(crate) keeps_action: bool,
+}
+
+impl FileOrigin<'_> {
+    fn observe(self, policy: &Policy, decision: &StoredDecision<'_>, store: &Store, into: &mut Observations) {
+        let StoredDecision { ref event, at_us, .. } = *decision;
+        let program = &policy.logic.program;
+        if let Some(windows) = self.windows {
+            return program.observe_selected(into, self.queries, event, at_us, &windows.inputs(store, event));
+        }
+
+        let inputs = StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], at_us), event);
+        program.observe_selected(into, self.queries, event, at_us, &inputs);
+    }
 }
 
 /// The context of a stored decision.
@@ -86,6 +110,8 @@ pub(crate) struct Replayed<'a> {
 /// A private store that stands in for the partitions of a server.
 pub(crate) struct Sandbox {
     pub(crate) store: Store,
+    /// The number of events that read an entity's current value, not a recorded one, by table and column.
+    pub(crate) unrecorded: BTreeMap<(TableId, usize), u64>,
     clock: LabelClock,
     buffers: Buffers,
     effects: Vec<u8>,
@@ -110,6 +136,7 @@ impl Sandbox {
         let growing = growing.filter(|table| tier::obstacle(catalog.table(*table)).is_none());
         Sandbox {
             store: Store::new(catalog.clone()),
+            unrecorded: BTreeMap::new(),
             clock,
             buffers: Buffers::default(),
             effects: Vec::new(),
@@ -148,8 +175,9 @@ impl Sandbox {
 
         // Later events saw that the control group let this one through.
         let is_passed = decided.decision.is_in_control_group() && evaluation.outcome.is_declined();
+        let keeps_action = is_passed || matches!(origin, Origin::File(file) if file.keeps_action);
         let actual = &decided.decision.evaluation;
-        let ruling = is_passed.then(|| {
+        let ruling = keeps_action.then(|| {
             let outcome = mem::replace(&mut evaluation.outcome, actual.outcome);
             (outcome, mem::replace(&mut evaluation.action, actual.action.clone()))
         });
@@ -170,6 +198,22 @@ impl Sandbox {
             Ok(()) => ReplayOutcome::Decided(evaluation),
             Err(error) => ReplayOutcome::Rejected(error),
         })
+    }
+
+    /// Runs the queries for an event, but not the rules. Fails like [`Sandbox::replay`].
+    pub(crate) fn observe(
+        &mut self,
+        policy: &Policy,
+        decision: &StoredDecision<'_>,
+        origin: FileOrigin<'_>,
+    ) -> Result<(), Abort> {
+        let observe = || origin.observe(policy, decision, &self.store, &mut self.buffers.observations);
+        budget::limit(budget::EVENT_STEPS, observe).map_err(|error| Abort::user(error.to_string()))
+    }
+
+    /// Returns the observations of the latest event.
+    pub(crate) fn observations(&mut self) -> &mut Observations {
+        &mut self.buffers.observations
     }
 
     /// Describes the event that was replayed last.
@@ -208,14 +252,9 @@ impl Sandbox {
         let StoredDecision { ref event, at_us, .. } = *decision;
 
         match origin {
-            Origin::Prebuilt { histories, index } => {
-                let inputs = PrebuiltInputs::new(policy, &self.store, histories, index, event, at_us);
-                evaluate(logic, event, at_us, &inputs, |_| false, &mut self.buffers)
-            }
-            Origin::File => {
-                let stores = Stores::without_transaction(&self.store, &[], at_us);
-                let inputs = StoreInputs::new(sources, stores, event);
-                evaluate(logic, event, at_us, &inputs, |_| false, &mut self.buffers)
+            Origin::File(file) => {
+                let observe = |into: &mut _| file.observe(policy, decision, &self.store, into);
+                evaluate_with(logic, event, at_us, observe, |_| false, &mut self.buffers)
             }
             Origin::Stored(StoredOrigin { now_us, demoted, labels, .. }) => {
                 let mark = self.store.mark();
@@ -239,8 +278,9 @@ impl Sandbox {
         }
     }
 
-    /// Restores the entity row values that the original decision read.
+    /// Restores the entity row values that the original decision read, and counts those that it did not read.
     fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
+        let mut unrecorded = BTreeSet::new();
         for entity in &policy.sources.entities {
             let key = &decision.event[entity.value];
             let Some(table) = entity.row else { continue };
@@ -256,11 +296,21 @@ impl Sandbox {
             // Ignore errors. A deleted row cannot be restored if it has required columns that were not
             // recorded.
             let _ = match known.collect::<Option<Vec<_>>>() {
-                Some(values) => set_columns(&mut self.store, table, key, values, decision.decided_us),
+                Some(values) => {
+                    let columns = entity.row_columns.iter().map(|(column, _)| *column);
+                    let missing = columns.filter(|column| values.iter().all(|(known, _)| known != column));
+                    unrecorded.extend(missing.map(|column| (table, column)));
+
+                    set_columns(&mut self.store, table, key, values, decision.decided_us)
+                }
                 None => {
                     dynamic::delete(&mut self.store, table, std::slice::from_ref(key)).map_err(Abort::from)
                 }
             };
+        }
+
+        for column in unrecorded {
+            *self.unrecorded.entry(column).or_default() += 1;
         }
     }
 
@@ -281,8 +331,8 @@ impl Sandbox {
     ) -> Result<(), Abort> {
         let now_us = match origin {
             Origin::Stored(stored) => stored.now_us,
-            Origin::File => decided.decision.at_us,
-            Origin::Prebuilt { .. } => return Ok(()),
+            Origin::File(FileOrigin { windows: None, .. }) => decided.decision.at_us,
+            Origin::File(_) => return Ok(()),
         };
 
         self.transaction(policy, now_us, |partitions, text| {

@@ -8,7 +8,7 @@ use tollgate_schema::{catalog::Catalog, decision_tables::TTL_BASE, row::Slot};
 use tollgate_storage::ReadSnapshot;
 
 /// The most by which daylight saving time lengthens a calendar window.
-const CLOCK_SHIFT_MAX_US: i64 = 2 * 3_600_000_000;
+pub(crate) const CLOCK_SHIFT_MAX_US: i64 = 2 * 3_600_000_000;
 
 /// Releases the tables that an analysis of `pack` does not read, so that their data files can be removed.
 /// `versions` holds each catalog whose policies it uses, or is empty if those are not known in advance.

@@ -4,6 +4,7 @@ use crate::{
     Scratch,
     metrics::Sample,
     ranking::{self, ALWAYS_FLAGGED, NEVER_FLAGGED, ScorePerformance, ScoredEvent, ScoredEvents, UNSCORED},
+    spill::Sorted,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, num::NonZeroUsize, rc::Rc};
@@ -31,7 +32,7 @@ pub struct RankingOptions {
 
 impl RankingOptions {
     /// Checks that at least one of the policies has the feature to exclude by.
-    pub(crate) fn check(&self, policies: &[&Policy]) -> Result<(), Abort> {
+    pub fn check(&self, policies: &[&Policy]) -> Result<(), Abort> {
         match &self.exclude {
             Some(name) if policies.iter().all(|policy| self.excluding_feature(policy).is_none()) => {
                 Err(Abort::user(format!("cannot exclude by {name:.64}; name a Boolean entry of [features]")))
@@ -108,6 +109,16 @@ impl Scores {
             None if has_model => {}
             None => push("decision.outcome", Some(severity(outcome))),
         }
+    }
+
+    /// Returns the events of a score, which is added if it is new.
+    pub(crate) fn events_of(&mut self, name: &str) -> &mut ScoredEvents {
+        self.events.entry(name.into()).or_insert_with(|| ScoredEvents::new(&self.scratch))
+    }
+
+    /// Returns the name of each score, and the arguments of [`ScoredEvents::push_key`] for its events.
+    pub(crate) fn into_sorted(self) -> impl Iterator<Item = (String, Sorted<5>)> {
+        self.events.into_iter().map(|(name, scored)| (name, scored.events.finish()))
     }
 
     pub(crate) fn finish(self, policy: &Policy, days: f64) -> Vec<ScorePerformance> {

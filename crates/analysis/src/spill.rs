@@ -25,7 +25,7 @@ pub struct MemoryScratch {
 
 impl MemoryScratch {
     /// Returns storage whose buffers never fill.
-    pub(crate) fn unlimited() -> Rc<dyn Scratch> {
+    pub fn unlimited() -> Rc<dyn Scratch> {
         Rc::new(MemoryScratch { buffer_bytes: usize::MAX })
     }
 }

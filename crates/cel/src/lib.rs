@@ -69,7 +69,7 @@ pub use names::{Entity, EventHistory, LedgerName, MissingFile, Names, Variable, 
 pub use observations::{Observations, ObservationsError};
 pub use operands::{Operand, TextComparison};
 pub use program::{ConditionResults, Missing, Part, Program, Truth};
-pub use reads::{HistoryUse, HistoryWindow, Read};
+pub use reads::{Access, HistoryUse, HistoryWindow, QueryReads, Read};
 pub use regions::{Gap, Regions};
 pub use scalar::{Kind, format_duration};
 pub use scan_limit::{RowBudget, SCAN_LIMIT, SCAN_LIMIT_MIN, WINDOW_LIMIT};

@@ -10,7 +10,7 @@ use crate::{
     scan::HistoryScan,
     totals::{Signatures, WindowTotals},
 };
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 use tollgate_schema::value::Value;
 
 /// The steps that execute a program's queries. Each step depends only on the results of earlier steps.
@@ -110,16 +110,19 @@ impl Plan {
         (code, Plan { steps })
     }
 
-    /// Executes all queries and overwrites `results`, which must have one entry per query.
+    /// Executes the steps that have a selected query and overwrites their `results`, which must have one
+    /// entry per query. A step reads one history, so this can observe some entities and retain the results
+    /// for the others.
     pub(crate) fn observe(
         &self,
         code: &Code,
         event: &[Value],
         at_us: i64,
         inputs: &impl RuleInputs,
+        is_selected: impl Fn(Range<usize>) -> bool,
         results: &mut [Observed],
     ) {
-        for step in &self.steps {
+        for step in self.steps.iter().filter(|step| is_selected(step.first..step.first + step.count)) {
             let (computed, pending) = results.split_at_mut(step.first);
             let scope = Scope::new(code, event, at_us, computed, &inputs);
             let pending = &mut pending[..step.count];

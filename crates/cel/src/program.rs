@@ -15,7 +15,7 @@ use crate::{
 };
 use arrayvec::ArrayString;
 use smallvec::SmallVec;
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 use tollgate_schema::value::Value;
 
 /// The three-valued result of a condition.
@@ -198,7 +198,23 @@ impl Program {
     ) {
         budget::charge(self.base_cost);
         observations.values.resize_with(self.code.queries.len(), Observed::default);
-        self.plan.observe(&self.code, event, at_us, inputs, &mut observations.values);
+        self.plan.observe(&self.code, event, at_us, inputs, |_| true, &mut observations.values);
+    }
+
+    /// Works like [`Program::observe_into`], but runs only the `selected` queries, if any are given. The
+    /// observations of the other histories remain.
+    pub fn observe_selected(
+        &self,
+        observations: &mut Observations,
+        selected: Option<&[bool]>,
+        event: &[Value],
+        at_us: i64,
+        inputs: &impl RuleInputs,
+    ) {
+        let is_selected = |queries: Range<usize>| selected.is_none_or(|all| all[queries].contains(&true));
+        budget::charge(self.base_cost);
+        observations.values.resize_with(self.code.queries.len(), Observed::default);
+        self.plan.observe(&self.code, event, at_us, inputs, is_selected, &mut observations.values);
     }
 
     /// Evaluates all conditions with the rule index, which is much faster than evaluating each one.

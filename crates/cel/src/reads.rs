@@ -63,7 +63,90 @@ pub enum Read {
     Model(usize),
 }
 
+/// A stored value. The indexes are those of a list, or of an entity and its ledger or history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    List(usize),
+    Row(usize),
+    Ledger(usize, usize),
+    History(usize, usize),
+}
+
+/// The inputs of one query.
+#[derive(Debug, Default)]
+pub struct QueryReads {
+    /// The indexes of the entity and its history, if the query is an aggregate.
+    pub history: Option<(usize, usize)>,
+    /// The values that the query reads itself, which include those of nested scans.
+    pub accesses: Vec<Access>,
+    /// The queries whose results it needs, directly or not.
+    pub dependencies: Vec<usize>,
+    columns: Vec<ColumnLocation>,
+}
+
+impl QueryReads {
+    /// Returns whether the query may read a column of a history whose table is `table`.
+    pub fn reads_column(&self, table: &TableDef, column: usize) -> bool {
+        let column_type = table.columns[column].column_type;
+        self.columns.contains(&ColumnLocation::new(table.layout.slots[column], column_type))
+    }
+}
+
 impl Program {
+    /// Returns the inputs of each query, in the order of the observations.
+    pub fn query_reads(&self) -> Vec<QueryReads> {
+        let code = self.code();
+        let history_of = |node| {
+            let Node::Aggregate(index) = code.node(node) else { return None };
+            let aggregate = &code.aggregates[*index as usize];
+            Some((aggregate.entity.into(), aggregate.history.into()))
+        };
+
+        let describe = |query: &NodeId| {
+            let dependencies = self.queries_below(vec![*query]);
+            let mut reads = QueryReads { history: history_of(*query), dependencies, ..QueryReads::default() };
+            for node in reachable(vec![*query], |id, pending| code.visit_parts(id, |it| pending.push(it))) {
+                reads.accesses.extend(match *code.node(node) {
+                    Node::Listed { list, .. } => Some(Access::List(list.into())),
+                    Node::EntityColumn { entity, .. } => Some(Access::Row(entity.into())),
+                    Node::Balance { entity, ledger } => Some(Access::Ledger(entity.into(), ledger.into())),
+                    Node::Column { location, .. } => {
+                        reads.columns.push(location);
+                        None
+                    }
+                    _ => history_of(node).map(|(entity, history)| Access::History(entity, history)),
+                });
+            }
+            reads
+        };
+
+        code.queries.iter().map(describe).collect()
+    }
+
+    /// Returns whether an expression needs the result of the query at index `query`.
+    pub fn needs_query(&self, expression: ExpressionId, query: usize) -> bool {
+        self.queries_below(self.roots(expression)).contains(&query)
+    }
+
+    /// Returns the source text of the query at index `query`.
+    pub fn query_text(&self, query: usize) -> String {
+        self.source_text(self.code().info(self.code().queries[query]).origin)
+    }
+
+    /// Returns the queries whose results `roots` need, directly or not.
+    fn queries_below(&self, roots: Vec<NodeId>) -> Vec<usize> {
+        let code = self.code();
+        let mut queries = Vec::new();
+        reachable(roots, |node, pending| match *code.node(node) {
+            Node::Observed(query) => {
+                queries.push(query.into());
+                pending.push(code.queries[usize::from(query)]);
+            }
+            _ => code.visit_parts(node, |part| pending.push(part)),
+        });
+        queries
+    }
+
     /// Returns the reads that `expressions` perform, sorted and deduplicated.
     pub fn reads_of(&self, expressions: impl Iterator<Item = ExpressionId>) -> Vec<Read> {
         let code = self.code();

@@ -12,4 +12,6 @@ pub mod node;
 pub mod offline;
 pub mod options;
 pub mod output;
+pub mod scratch;
 pub mod source;
+pub mod task;

@@ -1,23 +1,22 @@
 //! Runs backtests, exports training sets and suggests rules from event files, without a server.
 
 use crate::{
-    event_file::{EventFile, FileOptions},
+    event_file::{EventFile, FileOptions, events_of},
     output::{grouped, progress_bar, sanitized},
+    scratch::FileScratch,
 };
 use anyhow::{Result, anyhow};
 use indicatif::ProgressBar;
 use std::{
     fs::File,
-    ops::Range,
     path::Path,
-    sync::mpsc,
-    thread,
+    rc::Rc,
     time::{Duration, Instant},
 };
 use tollgate_analysis::{
-    Period, Progress, RankingOptions,
+    Period, Progress, RankingOptions, Scratch,
     mapping::ColumnMapping,
-    offline::{EventLog, Location, OfflineRun, Rejection},
+    offline::{EventLog, Location, OfflineRun, Rejections},
     results::BacktestResult,
     select_policy,
     training::TrainingSet,
@@ -29,19 +28,22 @@ use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack};
 use tollgate_rules::{Policy, formats::tokens::TokenKey};
 use tollgate_schema::catalog::PackDef;
+use tollgate_storage::tier::DiskError;
 use tollgate_sys::clock;
 
-/// The number of threads that the single Parquet writer can keep up with.
-const EXPORT_THREADS_MAX: usize = 4;
+/// The size at which a sort moves to a temporary file.
+const BUFFER_BYTES: usize = 8 << 20;
 
 /// A pack that was compiled without a server.
-struct OfflinePack {
+pub(crate) struct OfflinePack {
     name: String,
-    registry: Registry,
+    /// The names of the files that the pack uses.
+    pub(crate) files: Vec<String>,
+    pub(crate) registry: Registry,
 }
 
 impl OfflinePack {
-    fn read(directory: &Path) -> Result<OfflinePack> {
+    pub(crate) fn read(directory: &Path) -> Result<OfflinePack> {
         OfflinePack::compile(&packs::read(directory)?, directory)
     }
 
@@ -50,10 +52,11 @@ impl OfflinePack {
             let errors = diagnostics.iter().filter(|diagnostic| diagnostic.is_error).map(ToString::to_string);
             anyhow!("{} has errors:\n{}", directory.display(), Vec::from_iter(errors).join("\n"))
         })?;
-        Ok(OfflinePack { name: pack.name.clone(), registry })
+        let files = pack.files.iter().map(|(name, _)| name.clone()).collect();
+        Ok(OfflinePack { name: pack.name.clone(), files, registry })
     }
 
-    fn policy(&self, name: Option<&str>) -> Result<&Policy> {
+    pub(crate) fn policy(&self, name: Option<&str>) -> Result<&Policy> {
         Ok(select_policy(self.registry.policies(), &self.name, name)?)
     }
 }
@@ -91,17 +94,12 @@ impl FileReplay<'_> {
         let mut writer = DatasetWriter::new(&fields, file)?;
 
         let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
-            if let Some(parts) = run.independent_parts(&set, RowGroup::ROWS) {
-                export_parts(run, &set, &parts, &fields, &mut writer)?;
-            } else {
-                let mut group = RowGroup::new(&fields);
-                let mut progress = ProgressDisplay::default();
-                run.export(&set, &mut progress, rejected, &mut |row| {
-                    writer.push(&mut group, row).map_err(abort)
-                })?;
-                writer.write(&mut group)?;
-            }
-
+            let mut group = RowGroup::new(&fields);
+            let mut progress = ProgressDisplay::default();
+            run.export(&set, &mut progress, rejected, &mut |row| {
+                writer.push(&mut group, row).map_err(abort)
+            })?;
+            writer.write(&mut group)?;
             Ok(run.warnings())
         })?;
 
@@ -134,13 +132,14 @@ impl FileReplay<'_> {
         let policies = pack.registry.policies();
         let catalog = pack.registry.catalog();
         let key = TokenKey::for_files(random_secret().as_bytes())?;
-        let mut log = EventLog::new();
+        let scratch: Rc<dyn Scratch> = Rc::new(FileScratch { buffer_bytes: BUFFER_BYTES });
+        let mut log = EventLog::new(&scratch);
         let mut buffer = Vec::new();
         log.label_delay_us = self.options.label_delay;
 
         for (number, &(policy, path)) in (0..).zip(&self.files) {
             let policy = pack.policy(policy)?;
-            let mut file = EventFile::open(path, self.options)?;
+            let mut file = EventFile::open(&events_of(path, policy), self.options)?;
             if files.iter().any(|other| other.rejects.path() == file.rejects.path()) {
                 file.number_rejects(number + 1);
             }
@@ -160,10 +159,15 @@ impl FileReplay<'_> {
 
             log.has_made_up_dates |= mapping.has_made_up_dates();
             while file.advance()? {
+                if mapping.is_for_other_policy(|column| file.data.cell(column)) {
+                    continue;
+                }
+
                 let line = file.data.line();
                 match mapping.read(policy, Some(&key), file.rows, |column| file.data.cell(column), buffer) {
                     Ok(event) => {
-                        log.add(policy, &event, Location { file: number, line: line.try_into()? });
+                        let rank = mapping.commit_order(|column| file.data.cell(column));
+                        log.add_ranked(policy, &event, Location { file: number, line }, rank);
                         buffer = event.values;
                     }
                     Err(reason) => {
@@ -182,76 +186,28 @@ impl FileReplay<'_> {
     fn with_events<T>(
         &self,
         pack: &OfflinePack,
-        work: impl FnOnce(&OfflineRun<'_>, &mut Vec<Rejection>) -> Result<T>,
+        work: impl FnOnce(&OfflineRun<'_>, Rejections<'_>) -> Result<T>,
     ) -> Result<(T, u64)> {
         let policies = pack.registry.policies();
         let catalog = pack.registry.catalog();
         let mut files = Vec::new();
-        let mut rejected = Vec::new();
 
-        let result = self.read(pack, &mut files).and_then(|log| {
-            let run = OfflineRun::new(log, policies, catalog, &self.period, &in_parallel, &mut rejected)?;
-            work(&run, &mut rejected)
+        let result = DiskError::catch(|| {
+            let log = self.read(pack, &mut files)?;
+            let rejected = &mut |Location { file, line }, reason: String| {
+                files[file as usize].rejects.add(line, &reason, &csv::StringRecord::new());
+            };
+
+            work(&OfflineRun::new(log, policies, catalog, &self.period, rejected)?, rejected)
         });
 
-        for (Location { file, line }, reason) in rejected {
-            files[file as usize].rejects.add(line.into(), &reason, &csv::StringRecord::new());
-        }
-
         let rejected = files.iter_mut().map(EventFile::finish).sum::<Result<u64>>()?;
-        Ok((result?, rejected))
+        Ok((result??, rejected))
     }
-}
-
-fn in_parallel(count: usize, task: &(dyn Fn(usize) + Sync)) {
-    thread::scope(|scope| {
-        for number in 0..count {
-            scope.spawn(move || task(number));
-        }
-    });
 }
 
 fn abort(error: ColumnarError) -> Abort {
     Abort::user(error.to_string())
-}
-
-/// Evaluates the parts on several threads, which take turns, and writes them in order.
-fn export_parts(
-    run: &OfflineRun<'_>,
-    set: &TrainingSet<'_>,
-    parts: &[Range<usize>],
-    fields: &[Field],
-    writer: &mut DatasetWriter<File>,
-) -> Result<()> {
-    let threads = thread::available_parallelism().map_or(1, usize::from).min(EXPORT_THREADS_MAX);
-    let evaluate = &|part: &Range<usize>| {
-        let mut group = RowGroup::new(fields);
-        run.export_part(set, part.clone(), &mut |row| group.push(row).map_err(abort)).map(|()| group)
-    };
-
-    thread::scope(|scope| {
-        let mut results = Vec::new();
-        for first in 0..threads {
-            let (sender, receiver) = mpsc::sync_channel(1);
-            scope.spawn(move || {
-                for part in parts.iter().skip(first).step_by(threads) {
-                    if sender.send(evaluate(part)).is_err() {
-                        break;
-                    }
-                }
-            });
-            results.push(receiver);
-        }
-
-        let mut progress = ProgressDisplay::default();
-        progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
-        for (part, result) in parts.iter().zip(results.iter().cycle()) {
-            writer.write(&mut result.recv()??)?;
-            progress.advance(part.len() as u64)?;
-        }
-
-        Ok(())
-    })
 }
 
 /// A progress bar on a terminal, and otherwise a periodic line on standard error.

@@ -3,6 +3,8 @@
 //! An event that was observed with probability `p` has the weight `1 / p` (the Horvitz-Thompson estimator).
 //! Confidence intervals are Wilson score intervals for the effective sample size of the weighted events.
 
+use serde::{Deserialize, Serialize};
+
 /// The standard normal quantile of a 95% confidence interval.
 const Z: f64 = 1.96;
 
@@ -31,7 +33,7 @@ impl Truth {
 }
 
 /// A set of weighted events.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Mass {
     pub count: u64,
     pub weight: f64,
@@ -61,7 +63,7 @@ impl Mass {
 }
 
 /// A set of events by outcome.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub frauds: Mass,
     pub genuine: Mass,
@@ -74,6 +76,16 @@ impl Counts {
             Some(true) => self.frauds.add(weight),
             Some(false) => self.genuine.add(weight),
             None => self.unknown.add(weight),
+        }
+    }
+
+    /// Adds the events of another set.
+    pub fn merge(&mut self, other: Counts) {
+        let masses = [&mut self.frauds, &mut self.genuine, &mut self.unknown];
+        for (mass, other) in masses.into_iter().zip([other.frauds, other.genuine, other.unknown]) {
+            mass.count += other.count;
+            mass.weight += other.weight;
+            mass.squares += other.squares;
         }
     }
 

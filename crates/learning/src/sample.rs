@@ -29,6 +29,7 @@ pub struct Example {
     pub values: Box<[f32]>,
 }
 
+#[derive(Clone)]
 struct Stratum {
     /// The examples, each with the highest level at which it is sampled.
     examples: Vec<(u32, Example)>,
@@ -38,6 +39,7 @@ struct Stratum {
 }
 
 /// A sample that halves its rate whenever it is full.
+#[derive(Clone)]
 pub struct Sampler {
     /// The events that are not fraud, and those that are.
     strata: [Stratum; 2],

@@ -24,12 +24,14 @@ use super::{
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use std::{
+    io,
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tollgate_cli_core::task;
 use tollgate_node::settings::packs;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
-use tollgate_rules::{Diagnostic, compile::costs, deploy::cells};
+use tollgate_rules::{Diagnostic, compile::{batch_plan::BatchPlan, costs}, deploy::cells};
 use tollgate_schema::catalog::PackDef;
 
 /// Check, test, deploy and operate rule packs
@@ -66,6 +68,12 @@ enum Command {
     Upload(uploads::Upload),
     #[command(flatten)]
     Casework(casework::Casework),
+    /// Run one task of the Python package's `tollgate.spark` on standard input
+    #[command(hide = true)]
+    Task {
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 #[derive(Args)]
@@ -99,6 +107,10 @@ impl Rules {
             Command::Import(import) => import.run(),
             Command::Upload(upload) => upload.run(),
             Command::Casework(casework) => casework.run(),
+            Command::Task { directory } => {
+                task::run(&directory, io::stdin().lock(), io::BufWriter::new(io::stdout()))?;
+                Ok(ExitCode::SUCCESS)
+            }
         }
     }
 }
@@ -135,6 +147,14 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
         print_line(&format!("rule costs for {}:", policy.id.name))?;
         for cost in costs::rule_costs(policy) {
             print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
+        }
+
+        if policy.stores_decisions() {
+            let plan = match BatchPlan::new(policy, registry.catalog(), false) {
+                Ok(plan) => plan.to_string(),
+                Err(reason) => format!("none, because {reason}"),
+            };
+            print_line(&format!("Spark plan for {}: {plan}", policy.id.name))?;
         }
     }
     Ok(())

@@ -1,12 +1,15 @@
-//! The events of an offline run, stored compactly in memory.
+//! The events of an offline run, which are sorted and deduplicated in temporary storage.
 
-use crate::mapping::PastEvent;
+use crate::{
+    mapping::PastEvent,
+    spill::{Scratch, Sorted, Sorter, ordered, signed},
+};
 use rustc_hash::{FxBuildHasher, FxHashMap};
-use std::hash::BuildHasher;
+use std::{borrow::Cow, collections::hash_map, hash::BuildHasher, rc::Rc};
 use tollgate_rules::{
     Policy,
     compile::past_action,
-    model::{OutputField, text_of},
+    model::{OutputField, iso, text_of},
 };
 use tollgate_schema::{
     record::{value_at, write},
@@ -16,131 +19,167 @@ use tollgate_schema::{
 };
 
 /// The location of an event in the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Location {
     /// The index of the file.
     pub file: u32,
-    pub line: u32,
+    /// The line, or 0 if the input has none.
+    pub line: u64,
 }
 
-/// An event that a live call would have rejected, with the reason.
-pub type Rejection = (Location, String);
+/// A consumer of the events that a live call would have rejected, each with the reason.
+pub type Rejections<'r> = &'r mut dyn FnMut(Location, String);
 
 /// The label time of an event whose label rules never see.
 pub(super) const NEVER_US: i64 = i64::MAX;
 
+/// The sort key of an event: its time, followed by the order among events with that time.
+pub(super) type Position = [u64; 4];
+
+/// An event, which borrows from its encoding.
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
-    pub(super) at_us: i64,
+pub(super) struct Entry<'a> {
+    pub(super) position: Position,
     pub(super) known_us: i64,
-    /// The offset of the encoded values.
-    offset: usize,
     pub(super) location: Location,
-    pub(super) policy: u32,
-    pub(super) label: u32,
-    pub(super) action: u32,
+    pub(super) policy: usize,
+    /// Whether the event only serves as history, because another task reports it.
+    pub(super) is_overlap: bool,
+    pub(super) label: Option<&'a str>,
+    pub(super) action: Option<&'a str>,
+    /// The encoded observations that earlier tasks have made, if any.
+    pub(super) observations: &'a [u8],
+    pub(super) row: &'a [u8],
 }
 
-/// A set of strings with small numbers. Number 0 means no string.
-#[derive(Default)]
-pub(super) struct Dictionary {
-    numbers: FxHashMap<String, u32>,
-    pub(super) texts: Vec<String>,
+/// Removes the first `N` bytes of an encoding that this program wrote.
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
+    let (taken, rest) = bytes.split_first_chunk().expect("the encoding is complete");
+    *bytes = rest;
+    *taken
 }
 
-impl Dictionary {
-    pub(super) fn add(&mut self, text: Option<&str>) -> u32 {
-        let Some(text) = text else { return 0 };
-        if let Some(number) = self.numbers.get(text) {
-            return *number;
+/// Reverses [`push_slice`].
+pub(super) fn take_slice<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
+    let length = u32::from_le_bytes(take(bytes));
+    bytes.split_off(..length as usize).expect("the encoding is complete")
+}
+
+pub(super) fn push_slice(slice: &[u8], bytes: &mut Vec<u8>) {
+    bytes.extend((slice.len() as u32).to_le_bytes());
+    bytes.extend_from_slice(slice);
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn at_us(&self) -> i64 {
+        signed(self.position[0])
+    }
+
+    /// Appends everything but the position.
+    pub(super) fn write(&self, bytes: &mut Vec<u8>) {
+        bytes.extend(self.known_us.to_le_bytes());
+        bytes.extend(self.location.file.to_le_bytes());
+        bytes.extend(self.location.line.to_le_bytes());
+        bytes.extend((self.policy as u16).to_le_bytes());
+        bytes.push(self.is_overlap.into());
+
+        push_slice(self.label.unwrap_or_default().as_bytes(), bytes);
+        push_slice(self.action.unwrap_or_default().as_bytes(), bytes);
+        push_slice(self.observations, bytes);
+        bytes.extend_from_slice(self.row);
+    }
+
+    #[inline]
+    pub(super) fn read(position: Position, mut bytes: &'a [u8]) -> Entry<'a> {
+        let bytes = &mut bytes;
+        let text = |bytes: &'a [u8]| if bytes.is_empty() { None } else { str::from_utf8(bytes).ok() };
+        Entry {
+            position,
+            known_us: i64::from_le_bytes(take(bytes)),
+            location: Location {
+                file: u32::from_le_bytes(take(bytes)),
+                line: u64::from_le_bytes(take(bytes)),
+            },
+            policy: u16::from_le_bytes(take(bytes)).into(),
+            is_overlap: take(bytes) == [1],
+            label: text(take_slice(bytes)),
+            action: text(take_slice(bytes)),
+            observations: take_slice(bytes),
+            row: bytes,
         }
-
-        self.texts.push(text.to_string());
-        let number = self.texts.len() as u32;
-        self.numbers.insert(text.to_string(), number);
-        number
-    }
-
-    pub(super) fn get(&self, number: u32) -> Option<&str> {
-        Some(&self.texts[number.checked_sub(1)? as usize])
     }
 }
 
-/// The events of one or more policies of a pack.
+/// The policies that have events, and the encoding of their values.
 #[derive(Default)]
-pub struct EventLog<'p> {
-    /// Overrides the label delay of the policies.
-    pub label_delay_us: Option<i64>,
-    /// Whether some times count from an arbitrary start.
-    pub has_made_up_dates: bool,
+pub(super) struct Codec<'p> {
     pub(super) policies: Vec<&'p Policy>,
-    /// The encoding of each policy's events.
     layouts: Vec<(Layout, Vec<Type>)>,
-    pub(super) entries: Vec<Entry>,
-    pub(super) labels: Dictionary,
-    pub(super) actions: Dictionary,
-    bytes: Vec<u8>,
-    tail: Vec<u8>,
 }
 
-impl<'p> EventLog<'p> {
-    /// Creates a log with capacity for millions of events. Untouched pages use no memory, whereas growing
-    /// would copy repeatedly.
-    pub fn new() -> EventLog<'p> {
-        let entries = Vec::with_capacity(4 << 20);
-        let bytes = Vec::with_capacity(256 << 20);
-        EventLog { entries, bytes, ..EventLog::default() }
+impl<'p> Codec<'p> {
+    /// Returns the index of a policy, which is added if it is new.
+    pub(super) fn register(&mut self, policy: &'p Policy) -> usize {
+        self.policies.iter().position(|known| std::ptr::eq(*known, policy)).unwrap_or_else(|| {
+            let values = (0..policy.event.names.len()).map(OutputField::Value);
+            let types = Vec::from_iter(values.map(|value| policy.event.type_of(value)));
+            self.layouts.push((Layout::new(types.iter().copied()), types));
+            self.policies.push(policy);
+            self.policies.len() - 1
+        })
     }
 
-    /// Adds an event. Events can be added in any order; those with equal timestamps keep theirs.
-    pub fn add(&mut self, policy: &'p Policy, event: &PastEvent<'_>, location: Location) {
-        let number =
-            self.policies.iter().position(|known| std::ptr::eq(*known, policy)).unwrap_or_else(|| {
-                let values = (0..policy.event.names.len()).map(OutputField::Value);
-                let types = Vec::from_iter(values.map(|value| policy.event.type_of(value)));
-                self.layouts.push((Layout::new(types.iter().copied()), types));
-                self.policies.push(policy);
-                self.policies.len() - 1
-            });
-
-        self.entries.push(Entry {
-            at_us: event.at_us,
-            known_us: event.label_known_us.unwrap_or(NEVER_US),
-            offset: self.bytes.len(),
-            location,
-            policy: number as u32,
-            label: self.labels.add(event.label.as_deref()),
-            action: self.actions.add(event.action.map(|action| past_action(&policy.logic, action).0)),
-        });
-
-        for (value, value_type) in event.values.iter().zip(&self.layouts[number].1) {
-            write(value, *value_type, &mut self.bytes, &mut self.tail);
+    /// Returns the entry for an event of the policy at index `policy`. `buffers` receives its values.
+    pub(super) fn entry<'a>(
+        &self,
+        policy: usize,
+        event: &'a PastEvent<'_>,
+        [row, tail]: &'a mut [Vec<u8>; 2],
+    ) -> Entry<'a>
+    where
+        'p: 'a,
+    {
+        row.clear();
+        for (value, value_type) in event.values.iter().zip(&self.layouts[policy].1) {
+            write(value, *value_type, row, tail);
         }
+        row.append(tail);
 
-        self.bytes.append(&mut self.tail);
+        let logic = &self.policies[policy].logic;
+        Entry {
+            position: [ordered(event.at_us), 0, 0, 0],
+            known_us: event.label_known_us.unwrap_or(NEVER_US),
+            location: Location::default(),
+            policy,
+            is_overlap: false,
+            label: event.label.as_deref(),
+            action: event.action.map(|action| past_action(logic, action).0),
+            observations: &[],
+            row,
+        }
     }
 
-    pub(super) fn policy(&self, entry: &Entry) -> &'p Policy {
-        self.policies[entry.policy as usize]
+    pub(super) fn policy(&self, entry: &Entry<'_>) -> &'p Policy {
+        self.policies[entry.policy]
     }
 
     #[inline]
-    fn cell(&self, entry: &Entry, position: usize) -> (RowRef<'_>, Slot, Type) {
-        let (layout, types) = &self.layouts[entry.policy as usize];
-        let (fixed, tail) = self.bytes[entry.offset..].split_at(layout.fixed_width);
-        (RowRef { fixed, tail }, layout.slots[position], types[position])
+    fn cell<'a>(&self, entry: &Entry<'a>, value: usize) -> (RowRef<'a>, Slot, Type) {
+        let (layout, types) = &self.layouts[entry.policy];
+        let (fixed, tail) = entry.row.split_at(layout.fixed_width);
+        (RowRef { fixed, tail }, layout.slots[value], types[value])
     }
 
     #[inline]
-    pub(super) fn value(&self, entry: &Entry, position: usize) -> Value {
-        let (row, slot, value_type) = self.cell(entry, position);
+    pub(super) fn value(&self, entry: &Entry<'_>, value: usize) -> Value {
+        let (row, slot, value_type) = self.cell(entry, value);
         value_at(row, slot, value_type)
     }
 
     /// Returns a value in row encoding, or `None` for a NULL string.
     #[inline]
-    pub(super) fn encoded(&self, entry: &Entry, position: usize) -> Option<&[u8]> {
-        match self.cell(entry, position) {
+    pub(super) fn encoded<'a>(&self, entry: &Entry<'a>, value: usize) -> Option<&'a [u8]> {
+        match self.cell(entry, value) {
             (row, Slot::Tail { ordinal }, _) => row.tail_value(ordinal as usize),
             (row, Slot::Fixed { offset }, value_type) => {
                 Some(&row.fixed[offset as usize..][..value_type.fixed_width()?])
@@ -149,81 +188,217 @@ impl<'p> EventLog<'p> {
     }
 
     /// Replaces `values` with those of an event.
-    pub(super) fn read(&self, entry: &Entry, values: &mut Vec<Value>) {
+    pub(super) fn read(&self, entry: &Entry<'_>, values: &mut Vec<Value>) {
         values.clear();
-        values.extend((0..self.policy(entry).event.names.len()).map(|position| self.value(entry, position)));
+        values.extend((0..self.policy(entry).event.names.len()).map(|value| self.value(entry, value)));
     }
 
-    /// Sorts the events by time and removes those that repeat the ID of an earlier one.
-    /// Returns the number of retries. The other removed events are added to `rejected`.
-    pub(super) fn sort(&mut self, rejected: &mut Vec<Rejection>) -> usize {
-        if !self.entries.is_sorted_by_key(|entry| entry.at_us) {
-            self.entries.sort_unstable_by_key(|entry| (entry.at_us, entry.offset));
-        }
+    /// Returns hashes that the duplicates of an event share, or `None` if it has no ID.
+    pub(super) fn identity(&self, entry: &Entry<'_>) -> Option<[u64; 2]> {
+        let Policy { event, trigger, .. } = self.policy(entry);
+        let id = self.value(entry, event.id?);
 
         // Integer IDs are not hashed, because they are often sorted already.
-        let hash = |entry: &Entry| {
-            let id = self.value(entry, self.policy(entry).event.id?);
-            id.as_integer().or_else(|| Some(FxBuildHasher.hash_one(text_of(&id)?) as i64))
-        };
-
-        let mut ids = Vec::with_capacity(self.entries.len());
-        ids.extend(self.entries.iter().enumerate().filter_map(|(index, entry)| Some((hash(entry)?, index))));
-        ids.sort_unstable();
-
-        let mut is_removed = vec![false; self.entries.len()];
-        let mut retries = 0;
-        for similar in ids.chunk_by(|left, right| left.0 == right.0).filter(|similar| similar.len() > 1) {
-            let mut firsts = FxHashMap::default();
-            for &(_, index) in similar {
-                let entry = self.entries[index];
-                let Policy { event, trigger, .. } = self.policy(&entry);
-
-                // A single-partition policy accepts the same ID for customers in different partitions.
-                let home = trigger.is_local.then_some(event.home);
-                let key = [event.id, home].map(|position| Some(self.value(&entry, position?).to_string()));
-                let first = *firsts.entry((event.table, key)).or_insert(index);
-                if first != index {
-                    is_removed[index] = true;
-                    match self.merge(first, entry) {
-                        Ok(()) => retries += 1,
-                        Err(reason) => rejected.push((entry.location, reason)),
-                    }
-                }
-            }
-        }
-
-        let mut is_removed = is_removed.into_iter();
-        self.entries.retain(|_| is_removed.next() == Some(false));
-        retries
+        let id = id.as_integer().map(ordered).or_else(|| Some(FxBuildHasher.hash_one(text_of(&id)?)))?;
+        let home = trigger.is_local.then(|| self.encoded(entry, event.home));
+        Some([id, FxBuildHasher.hash_one(home)])
     }
 
-    /// Checks that `retry` equals the event at index `first`, which takes over its label if it has none.
-    fn merge(&mut self, first: usize, retry: Entry) -> Result<(), String> {
-        let original = self.entries[first];
+    /// Describes an event for an error message.
+    pub(super) fn describe(&self, entry: &Entry<'_>) -> String {
+        match (entry.location.line, self.policy(entry).event.id) {
+            (0, Some(id)) => format!("event {}", self.value(entry, id)),
+            (0, None) => format!("the event at {}", iso(entry.at_us())),
+            (line, _) => format!("the event on line {line}"),
+        }
+    }
+
+    /// Checks that `retry` equals `original`, and returns the original with the label of either.
+    fn merge(&self, original: Entry<'_>, retry: Entry<'_>) -> Result<Vec<u8>, String> {
         let event = &self.policy(&retry).event;
-        let differs = |position: &usize| {
-            let is_clock =
-                !event.uses_caller_time() && self.value(&retry, *position) == Value::Timestamp(retry.at_us);
-            !is_clock && self.value(&original, *position) != self.value(&retry, *position)
+        let differs = |value: &usize| {
+            let sent = self.value(&retry, *value);
+            let is_clock = !event.uses_caller_time() && sent == Value::Timestamp(retry.at_us());
+            !is_clock && self.value(&original, *value) != sent
         };
 
         let difference = match [original.label, retry.label] {
             _ if original.policy != retry.policy => Some("policy"),
-            [old @ (1..), new @ (1..)] if old != new => Some("label"),
-            _ => (0..event.parameters.len()).find(differs).map(|position| event.names[position].as_str()),
+            [Some(old), Some(new)] if old != new => Some("label"),
+            _ => (0..event.parameters.len()).find(differs).map(|value| event.names[value].as_str()),
         };
 
         if let Some(name) = difference {
-            let line = original.location.line;
+            let other = match original.location.line {
+                0 => self.describe(&original),
+                line => format!("line {line}"),
+            };
             return Err(format!(
-                "line {line} has the same ID and a different {name}; use a unique ID for each event"
+                "{other} has the same ID and a different {name}; use a unique ID for each event"
             ));
         }
 
-        let label = original.label.max(retry.label);
+        let label = original.label.or(retry.label);
         let known_us = original.known_us.min(retry.known_us);
-        self.entries[first] = Entry { label, known_us, ..original };
-        Ok(())
+        let mut bytes = Vec::new();
+        Entry { label, known_us, ..original }.write(&mut bytes);
+        Ok(bytes)
+    }
+}
+
+/// The events of one or more policies of a pack, in any order.
+pub struct EventLog<'p> {
+    /// Overrides the label delay of the policies.
+    pub label_delay_us: Option<i64>,
+    /// Whether some times count from an arbitrary start.
+    pub has_made_up_dates: bool,
+    pub(super) codec: Codec<'p>,
+    scratch: Rc<dyn Scratch>,
+    /// The events by position and insertion order.
+    events: Sorter<5>,
+    values: [Vec<u8>; 2],
+    bytes: Vec<u8>,
+}
+
+impl<'p> EventLog<'p> {
+    pub fn new(scratch: &Rc<dyn Scratch>) -> EventLog<'p> {
+        EventLog {
+            label_delay_us: None,
+            has_made_up_dates: false,
+            codec: Codec::default(),
+            scratch: scratch.clone(),
+            events: Sorter::new(scratch),
+            values: Default::default(),
+            bytes: Vec::new(),
+        }
+    }
+
+    /// Adds an event. Events can be added in any order; those with equal timestamps keep theirs.
+    pub fn add(&mut self, policy: &'p Policy, event: &PastEvent<'_>, location: Location) {
+        self.add_ranked(policy, event, location, [0; 2]);
+    }
+
+    /// Like [`EventLog::add`], but orders the events with equal timestamps by `rank` first.
+    pub fn add_ranked(
+        &mut self,
+        policy: &'p Policy,
+        event: &PastEvent<'_>,
+        location: Location,
+        rank: [i64; 2],
+    ) {
+        let policy = self.codec.register(policy);
+        let entry = Entry { location, ..self.codec.entry(policy, event, &mut self.values) };
+        self.bytes.clear();
+        entry.write(&mut self.bytes);
+
+        let [first, second] = rank.map(ordered);
+        self.events.insert([entry.position[0], first, second, 0, self.events.inserts()], &[&self.bytes]);
+    }
+
+    /// Adds an encoded event of a registered policy.
+    pub(super) fn add_encoded(&mut self, [time, first, second, third]: Position, bytes: &[u8]) {
+        self.events.insert([time, first, second, third, self.events.inserts()], &[bytes]);
+    }
+
+    pub(super) fn sort(self) -> SortedLog<'p> {
+        let EventLog { label_delay_us, has_made_up_dates, codec, scratch, events, .. } = self;
+        let edits = Sorter::new(&scratch).finish();
+        SortedLog { label_delay_us, has_made_up_dates, codec, scratch, events: events.finish(), edits }
+    }
+}
+
+/// Events in time order, which can be read repeatedly.
+pub(super) struct SortedLog<'p> {
+    pub(super) label_delay_us: Option<i64>,
+    pub(super) has_made_up_dates: bool,
+    pub(super) codec: Codec<'p>,
+    pub(super) scratch: Rc<dyn Scratch>,
+    events: Sorted<5>,
+    /// The replacements of events by their index in `events`. An empty one removes the event.
+    edits: Sorted<1>,
+}
+
+impl SortedLog<'_> {
+    /// Returns the arguments of [`Entry::read`] for each event.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Position, Cow<'_, [u8]>)> {
+        let mut edits = self.edits.iter().peekable();
+        (0..).zip(self.events.iter()).filter_map(move |(index, ([position @ .., _], bytes))| {
+            let bytes = edits.next_if(|(key, _)| *key == [index]).map_or(bytes, |(_, edited)| edited);
+            (!bytes.is_empty()).then_some((position, bytes))
+        })
+    }
+
+    /// Removes the events that repeat the ID of an earlier one, and returns the number of retries. The other
+    /// removed events go to `rejected`.
+    pub(super) fn deduplicate(&mut self, rejected: Rejections<'_>) -> u64 {
+        let mut edits = Sorter::new(&self.scratch);
+        let mut retries = 0;
+        let suspects = self.suspects();
+        let mut remaining = suspects.iter().peekable();
+
+        while let Some(([id, home, _], _)) = remaining.peek().cloned() {
+            let mut firsts = FxHashMap::default();
+            while let Some(([.., index], bytes)) = remaining.next_if(|(key, _)| key[..2] == [id, home]) {
+                let (time, bytes) = bytes.split_first_chunk().expect("a suspect starts with its time");
+                let entry = Entry::read([u64::from_le_bytes(*time), 0, 0, 0], bytes);
+                let Policy { event, trigger, .. } = self.codec.policy(&entry);
+
+                // A single-partition policy accepts the same ID for customers in different partitions.
+                let key = [event.id, trigger.is_local.then_some(event.home)];
+                let key = key.map(|value| Some(self.codec.value(&entry, value?).to_string()));
+                let (_, position, original) = match firsts.entry((event.table, key)) {
+                    hash_map::Entry::Occupied(first) => first.into_mut(),
+                    hash_map::Entry::Vacant(first) => {
+                        first.insert((index, entry.position, bytes.to_vec()));
+                        continue;
+                    }
+                };
+
+                edits.insert([index], &[]);
+                match self.codec.merge(Entry::read(*position, original), entry) {
+                    Ok(merged) => {
+                        *original = merged;
+                        retries += 1;
+                    }
+                    Err(reason) => rejected(entry.location, reason),
+                }
+            }
+
+            for (index, _, bytes) in firsts.into_values() {
+                edits.insert([index], &[&bytes]);
+            }
+        }
+
+        self.edits = edits.finish();
+        retries
+    }
+
+    /// Returns the events that share their [`Codec::identity`] with another, by that identity and their
+    /// index. Only IDs are sorted to find them, and no step needs random access.
+    fn suspects(&self) -> Sorted<3> {
+        let mut identities = Sorter::new(&self.scratch);
+        for (index, (position, bytes)) in (0..).zip(self.iter()) {
+            if let Some([id, home]) = self.codec.identity(&Entry::read(position, &bytes)) {
+                identities.insert([id, home, index], &[]);
+            }
+        }
+
+        let mut indexes = Sorter::new(&self.scratch);
+        let mut previous: Option<[u64; 3]> = None;
+        for (key @ [id, home, index], _) in identities.finish().iter() {
+            if let Some([.., other]) = previous.replace(key).filter(|other| other[..2] == [id, home]) {
+                indexes.insert([other, id, home], &[]);
+                indexes.insert([index, id, home], &[]);
+            }
+        }
+
+        let mut suspects = Sorter::new(&self.scratch);
+        let mut events = (0..).zip(self.iter());
+        for ([index, id, home], _) in indexes.finish().iter() {
+            let (_, (position, bytes)) = events.find(|(other, _)| *other == index).expect("indexes ascend");
+            suspects.insert([id, home, index], &[&position[0].to_le_bytes(), &bytes]);
+        }
+
+        suspects.finish()
     }
 }

@@ -1,232 +1,391 @@
 //! Backtests and training sets from files of events, without a server.
 //!
-//! Events are evaluated in time order by the production evaluator, with the clock set to each event's time.
-//! In general, each decision is written to a private store (`state`). If no rule could notice those writes,
-//! the histories are built up front instead (`histories`), which is much faster.
+//! Events are sorted in temporary storage (`log`), and evaluated in time order by the production evaluator,
+//! with the clock set to each event's time. Memory holds only the rows that a window can still reach. In
+//! general, each decision is written to a private store (`state`). If no rule could notice those writes,
+//! plain arrays hold the rows instead (`windows`), which is much faster.
+//!
+//! [`distributed`] divides a run into the tasks of a cluster.
 
-pub(crate) mod histories;
+pub mod distributed;
 mod log;
+mod routing;
 mod state;
+mod summary;
 mod warnings;
+pub(crate) mod windows;
 
-pub use log::{EventLog, Location, Rejection};
+pub use log::{EventLog, Location, Rejections};
 
 use crate::{
-    MemoryScratch, Period, Progress, RankingOptions,
+    Period, Progress, RankingOptions,
     backtest::{Backtest, Measurements},
     evidence::{Evidence, LabelClock},
     examples::Examples,
+    histories_read,
     import::evaluation_of,
-    replay::{Origin, ReplayOutcome, Replayed},
+    replay::{FileOrigin, Origin, ReplayOutcome, Replayed},
     results::BacktestResult,
     training::{Aftermath, RowSink, TrainingSet},
 };
-use histories::{History, PrebuiltInputs};
-use log::{Entry, NEVER_US};
+use log::{Entry, NEVER_US, SortedLog};
 use state::State;
-use std::{
-    borrow::Cow,
-    mem::take,
-    ops::Range,
-    sync::{Arc, OnceLock},
-};
-use tollgate_cel::{Observations, budget};
+use std::{borrow::Cow, mem::take, sync::Arc};
+use summary::Summary;
+use tollgate_cel::{Access, Observations};
 use tollgate_procedures::abort::Abort;
 use tollgate_rules::{
     Policies, Policy,
-    model::{iso, text_of},
+    model::{Evaluation, text_of},
     runtime::stored_decision::{DecisionExtras, IdentifiedDecision, StoredDecision},
 };
 use tollgate_schema::{catalog::Catalog, value::Value};
+use windows::Windows;
 
 /// The events of a pack, ready for evaluation.
 pub struct OfflineRun<'p> {
-    log: EventLog<'p>,
+    log: SortedLog<'p>,
     policies: &'p Policies,
     catalog: &'p Arc<Catalog>,
-    /// The indexes of the events in the period. Earlier events serve as history.
-    selected: Range<usize>,
-    /// The number of duplicate events that were removed.
-    pub retries: usize,
-    clock: LabelClock,
-    /// The prebuilt histories, or `None` if the run needs a store.
-    histories: Option<Vec<History>>,
+    /// The times of the events to report. Earlier events serve as history.
+    period: Period,
+    summary: Summary,
+    share: Share<'p>,
 }
 
-/// A function that calls a task with each number below a count, possibly on several threads.
-pub type ForEach<'f> = &'f dyn Fn(usize, &(dyn Fn(usize) + Sync));
+/// The part of a policy that a run evaluates.
+#[derive(Clone, Copy)]
+enum Share<'p> {
+    All,
+    /// The selected queries, whose results do not depend on the decisions of the run.
+    Observe {
+        queries: &'p [bool],
+        keeps_actions: bool,
+    },
+    /// The selected queries and the rules. The events carry the results of the other queries.
+    Decide {
+        queries: &'p [bool],
+    },
+}
+
+/// The results that the consumer of a replay needs. A run with a store computes everything regardless.
+#[derive(Clone, Copy)]
+enum Needs<'n> {
+    Observations,
+    /// The decisions on the events for which the function, given their index, returns true.
+    Decisions(&'n dyn Fn(u64, &Entry<'_>) -> bool),
+}
+
+/// An event in the period, and the results for it.
+struct Visited<'a> {
+    index: u64,
+    entry: &'a Entry<'a>,
+    policy: &'a Policy,
+    decided: &'a IdentifiedDecision<'a>,
+    evidence: Evidence,
+    observations: &'a Observations,
+    evaluation: Option<&'a Evaluation<'a>>,
+}
+
+impl<'a> Visited<'a> {
+    fn replayed(&self) -> Replayed<'a> {
+        Replayed {
+            policy: self.policy,
+            id: &self.decided.id,
+            decision: &self.decided.decision,
+            label: self.entry.label,
+            evidence: self.evidence,
+            evaluation: self.evaluation.expect("the consumer asked for decisions"),
+            observations: self.observations,
+        }
+    }
+}
+
+/// The consumer of a replay, and how far it has come.
+struct Pass<'a> {
+    needs: Needs<'a>,
+    progress: &'a mut dyn Progress,
+    rejected: Rejections<'a>,
+    visit: &'a mut dyn FnMut(&Visited<'_>) -> Result<(), Abort>,
+    /// The index of the first event that the consumer has yet to receive.
+    next: u64,
+    visited: u64,
+}
 
 impl<'p> OfflineRun<'p> {
-    /// Sorts and indexes the events. Those that conflict with an earlier one are added to `rejected`.
+    /// Sorts the events. Those that conflict with an earlier one go to `rejected`.
     ///
     /// # Errors
     ///
     /// Fails if no event is in `period`.
     pub fn new(
-        mut log: EventLog<'p>,
+        log: EventLog<'p>,
         policies: &'p Policies,
         catalog: &'p Arc<Catalog>,
         period: &Period,
-        for_each: ForEach<'_>,
-        rejected: &mut Vec<Rejection>,
+        rejected: Rejections<'_>,
     ) -> Result<OfflineRun<'p>, Abort> {
-        let retries = log.sort(rejected);
-        let Some(last) = log.entries.last() else {
-            return Err(Abort::user("there are no events to evaluate: the input has no valid rows"));
-        };
+        let mut log = log.sort();
+        let summary = Summary { retries: log.deduplicate(rejected), ..Summary::new(&log, period) };
+        summary.require_events()?;
+        Ok(OfflineRun { log, policies, catalog, period: period.clone(), summary, share: Share::All })
+    }
 
-        let position = |at_us: i64| log.entries.partition_point(|entry| entry.at_us < at_us);
-        let selected = position(period.start)..position(period.end);
-        if selected.is_empty() {
-            let first = iso(log.entries[0].at_us);
-            let last = iso(last.at_us);
-            return Err(Abort::user(format!(
-                "there are no events in the period; the input has events from {first} to {last}"
-            )));
-        }
+    /// Returns the number of duplicate events that were removed.
+    pub fn retries(&self) -> u64 {
+        self.summary.retries
+    }
 
-        // The file was written after its last event and its last label.
-        let known_us =
-            log.entries.iter().map(|entry| entry.known_us).filter(|known_us| *known_us != NEVER_US);
-        let clock = LabelClock { now_us: known_us.fold(last.at_us, i64::max), delay_us: log.label_delay_us };
+    fn pack(&self) -> &'p str {
+        &self.log.codec.policies[0].id.pack
+    }
 
-        log.entries.truncate(selected.end);
-        let mut run = OfflineRun { log, policies, catalog, selected, retries, clock, histories: None };
-        run.histories = run.prebuild(for_each);
-        Ok(run)
+    /// Returns the time at which the labels were read. The file was written after its last event and label.
+    fn clock(&self) -> LabelClock {
+        LabelClock { now_us: self.summary.latest_us.unwrap_or(0), delay_us: self.log.label_delay_us }
     }
 
     /// Returns the policies that run, including their delayed rules.
     fn readers(&self) -> impl Iterator<Item = &Policy> {
-        self.log.policies.iter().flat_map(|policy| policy.with_follow_ups())
+        self.log.codec.policies.iter().flat_map(|policy| policy.with_follow_ups())
     }
 
     /// Returns the TTL of a policy's events, if it is short enough to affect any rule.
     fn visible_ttl_us(&self, Policy { event, .. }: &Policy) -> Option<i64> {
-        let ttl_us =
-            event.ttl.as_ref().filter(|ttl| Some(ttl.column) == event.column_of(event.time))?.period_us;
-        let span_us = self.log.entries.last()?.at_us - self.log.entries.first()?.at_us;
+        let ttl_us = event.ttl_from_event_us()?;
+        let (first_us, last_us) = self.summary.times_us?;
         let is_visible = |reader: &Policy| {
-            crate::histories_read(reader)
+            histories_read(reader)
                 .filter(|(_, table)| *table == event.table)
                 .map(|(source, _)| reader.logic.program.history_use(source).reach_us)
                 .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us))
         };
 
-        (span_us >= ttl_us && self.readers().any(is_visible)).then_some(ttl_us)
+        (last_us.min(self.period.end) - first_us >= ttl_us && self.readers().any(is_visible))
+            .then_some(ttl_us)
     }
 
-    fn prebuild(&self, for_each: ForEach<'_>) -> Option<Vec<History>> {
-        let [policy @ Policy { event, logic, .. }] = self.log.policies[..] else { return None };
+    /// Returns empty windows, or `None` if the run needs a store.
+    fn windows(&self) -> Option<Windows<'_>> {
+        let [policy @ Policy { event, logic, .. }] = self.log.codec.policies[..] else { return None };
         let table = self.catalog.table(event.table);
+        let (queries, keeps_actions) = match self.share {
+            Share::All => (None, false),
+            Share::Observe { queries, keeps_actions } => (Some(queries), keeps_actions),
+            Share::Decide { queries } => (Some(queries), false),
+        };
 
-        // Removing duplicates has enforced the keys that include the ID and the first entity.
-        let identity = [event.id.and_then(|id| event.column_of(id)), table.partition_column];
-        let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.columns);
-        let mut keys =
-            keys.chain(table.indexes.iter().filter(|index| index.unique).map(|index| &index.columns));
-        if !keys.all(|key| identity.iter().all(|column| column.is_some_and(|column| key.contains(&column))))
-            || table.expression_indexes.iter().any(|index| index.unique.is_some())
-            || logic.program.reads_state() && self.readers().any(|policy| policy.logic.has_side_effects())
+        let has_state = logic.program.reads_state() && self.readers().any(|it| it.logic.has_side_effects());
+        if policy.has_other_keys(table)
+            || has_state && !matches!(self.share, Share::Observe { .. })
             || self.visible_ttl_us(policy).is_some()
         {
             return None;
         }
 
-        let histories = crate::histories_read(policy).filter(|(_, id)| *id == event.table);
-        let built = Vec::from_iter(histories.map(|(source, _)| (source, OnceLock::new())));
-        for_each(built.len(), &|index| {
-            let (source, history) = &built[index];
-            history.get_or_init(|| History::new(&self.log, table, *source));
-        });
-        built.into_iter().map(|(_, history)| history.into_inner().flatten()).collect()
+        let reads = logic.program.query_reads();
+        let is_read = |&(entity, history): &(usize, usize)| {
+            let mut readers = reads.iter().map(|it| it.accesses.contains(&Access::History(entity, history)));
+            queries.is_none_or(|queries| queries.iter().any(|is_run| readers.next() == Some(true) && *is_run))
+        };
+        let sources = histories_read(policy).filter(|(_, id)| *id == event.table).map(|(source, _)| source);
+        Windows::new(&self.log.codec, table, sources.filter(is_read), keeps_actions)
     }
 
     /// Returns the event at `index` as a decision with an ID.
-    fn identified(&self, index: usize, values: Vec<Value>) -> IdentifiedDecision<'_> {
-        let entry = &self.log.entries[index];
-        let event = &self.log.policy(entry).event;
+    fn identified<'a>(&'a self, index: u64, entry: &Entry<'a>, values: Vec<Value>) -> IdentifiedDecision<'a> {
+        let event = &self.log.codec.policy(entry).event;
         let decision = self.decision(entry, values);
         let own_id = event.id.and_then(|id| Some(event.decision_id(&text_of(&decision.event[id])?)));
-        IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
+
+        // An index depends on the other events of a task.
+        let number = match self.share {
+            Share::All => index.into(),
+            _ => u128::from(entry.position[1]) << 64 | u128::from(entry.position[3]),
+        };
+        IdentifiedDecision { id: own_id.unwrap_or(u128::to_be_bytes(number)), decision }
     }
 
     /// Returns an event as a decision with its original action, if any.
-    fn decision(&self, entry: &Entry, mut values: Vec<Value>) -> StoredDecision<'_> {
-        let policy @ Policy { id, event, .. } = self.log.policy(entry);
-        self.log.read(entry, &mut values);
+    fn decision<'a>(&'a self, entry: &Entry<'a>, mut values: Vec<Value>) -> StoredDecision<'a> {
+        let policy @ Policy { id, event, .. } = self.log.codec.policy(entry);
+        self.log.codec.read(entry, &mut values);
 
-        let original = self.log.actions.get(entry.action);
-        let evaluation = evaluation_of(policy, original.unwrap_or_default().into());
         StoredDecision {
             policy: Cow::from(&id.name),
             pack: Cow::from(&id.pack),
             ruleset: id.ruleset,
-            decided_us: entry.at_us,
-            at_us: entry.at_us,
+            decided_us: entry.at_us(),
+            at_us: entry.at_us(),
             event: values,
             columns: Cow::from(&event.columns),
             observations: Cow::default(),
-            evaluation,
+            evaluation: evaluation_of(policy, entry.action.unwrap_or_default().into()),
             extras: DecisionExtras::default(),
         }
     }
 
-    /// Evaluates the rules, and calls `visit` for each event in the period. The events that are not
-    /// `is_wanted` may be skipped.
+    /// Evaluates the events, and calls `visit` for those in the period.
     fn replay(
         &self,
-        is_wanted: &dyn Fn(usize) -> bool,
+        needs: Needs<'_>,
         progress: &mut dyn Progress,
-        rejected: &mut Vec<Rejection>,
-        visit: &mut dyn FnMut(usize, &Replayed<'_>) -> Result<(), Abort>,
+        rejected: Rejections<'_>,
+        visit: &mut dyn FnMut(&Visited<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
+        let mut pass = Pass { needs, progress, rejected, visit, next: 0, visited: 0 };
+        let is_complete = match self.windows() {
+            Some(windows) => self.replay_with(Some(windows), &mut pass)?,
+            None => false,
+        };
+
+        // Both ways give the same results, so the store can take over in the middle.
+        if !is_complete {
+            self.replay_with(None, &mut pass)?;
+        }
+
+        if pass.visited == 0 && matches!(self.share, Share::All) {
+            return Err(Abort::user("all events in the period were rejected"));
+        }
+        Ok(())
+    }
+
+    /// Evaluates the events with `windows`, or else with a store. Returns false if the windows gave up.
+    fn replay_with(&self, mut windows: Option<Windows<'_>>, pass: &mut Pass<'_>) -> Result<bool, Abort> {
         let mut state = State::new(self)?;
         let mut values = Vec::new();
-        let mut visited = 0_u64;
-        let first = if self.histories.is_some() { self.selected.start } else { 0 };
-        progress.begin("evaluating", Some((self.selected.end - first) as u64));
+        pass.progress.begin("evaluating", Some(self.summary.replayed));
 
-        for (index, entry) in self.log.entries.iter().enumerate().skip(first) {
-            progress.step()?;
-            if self.histories.is_some() && !is_wanted(index) {
-                continue;
+        for (index, (position, bytes)) in (0..).zip(self.log.iter()) {
+            let entry = &Entry::read(position, &bytes);
+            let policy = self.log.codec.policy(entry);
+            if entry.at_us() >= self.period.end {
+                break;
             }
 
-            state.advance(entry.at_us)?;
-
-            let policy = self.log.policy(entry);
-            let mut decided = self.identified(index, take(&mut values));
-            let origin = match &self.histories {
-                Some(histories) => Origin::Prebuilt { histories, index },
-                None => Origin::File,
+            pass.progress.step()?;
+            let is_new = index >= pass.next;
+            let is_reported = is_new && entry.at_us() >= self.period.start && !entry.is_overlap;
+            let (observes, decides) = match pass.needs {
+                _ if windows.is_none() => (true, true),
+                Needs::Observations => (is_reported, false),
+                Needs::Decisions(is_wanted) => [is_reported && is_wanted(index, entry); 2].into(),
             };
-            match state.sandbox.replay(policy, &mut decided, origin).map_err(|error| failure(entry, error))? {
-                ReplayOutcome::Decided(evaluation) => {
-                    if self.histories.is_none() {
-                        state.schedule(index, &evaluation.action);
-                    }
-                    if index >= self.selected.start {
-                        let label = self.log.labels.get(entry.label);
-                        visit(index, &state.sandbox.replayed(policy, &decided, label, &evaluation))?;
-                        visited += 1;
-                    }
 
-                    values = take(&mut decided.decision.event);
-                    state.sandbox.reclaim(decided, evaluation);
+            let mut decided = if decides {
+                self.identified(index, entry, take(&mut values))
+            } else {
+                IdentifiedDecision { id: [0; 16], decision: self.decision(entry, take(&mut values)) }
+            };
+            if windows.is_none() {
+                state.advance(index, entry.at_us())?;
+            }
+
+            let origin = self.origin(entry, windows.as_ref(), &mut state)?;
+            let outcome = match (observes, decides) {
+                (_, true) => state.sandbox.replay(policy, &mut decided, Origin::File(origin)).map(Some),
+                (true, _) => state.sandbox.observe(policy, &decided.decision, origin).map(|()| None),
+                _ => Ok(None),
+            };
+
+            let (evaluation, rejection) = match outcome {
+                Ok(None) => (None, None),
+                Ok(Some(ReplayOutcome::Decided(evaluation))) => (Some(evaluation), None),
+                Ok(Some(ReplayOutcome::Rejected(error))) => (None, Some(error)),
+                Ok(Some(ReplayOutcome::Copied)) => unreachable!("only stored decisions are copied"),
+                // Running totals may stay within the budget that a scan exceeds.
+                Err(_) if windows.is_some() => return Ok(false),
+                Err(error) => return Err(self.failure(entry, error)),
+            };
+
+            if let Some(error) = rejection {
+                self.reject(entry, &error, is_new, pass)?;
+            } else if observes && is_reported {
+                let evidence = Evidence::new(policy, &decided.decision, entry.label, self.clock());
+                let observations = state.sandbox.observations();
+                let evaluation = evaluation.as_ref();
+                let decided = &decided;
+                (pass.visit)(&Visited { index, entry, policy, decided, evidence, observations, evaluation })?;
+                pass.visited += 1;
+            }
+
+            pass.next = pass.next.max(index + 1);
+            values = take(&mut decided.decision.event);
+            if windows.as_mut().is_some_and(|windows| windows.push(entry, &values).is_none()) {
+                return Ok(false);
+            }
+
+            if let Some(evaluation) = evaluation {
+                if windows.is_none() {
+                    state.schedule(index, entry, &bytes, &evaluation.action);
                 }
-                ReplayOutcome::Rejected(Abort::Write(error)) => {
-                    rejected.push((entry.location, error.message(self.catalog)))
-                }
-                ReplayOutcome::Rejected(error) => rejected.push((entry.location, error.to_string())),
-                ReplayOutcome::Copied => unreachable!("only stored decisions are copied"),
+                state.sandbox.reclaim(decided, evaluation);
             }
         }
 
-        if visited == 0 { Err(Abort::user("all events in the period were rejected")) } else { Ok(()) }
+        Ok(true)
     }
 
-    /// Runs a backtest. Events that violate a constraint are added to `rejected`.
+    /// Returns the way to evaluate an event, and loads the observations that it carries.
+    fn origin<'a>(
+        &'a self,
+        entry: &'a Entry<'a>,
+        windows: Option<&'a Windows<'a>>,
+        state: &mut State<'_>,
+    ) -> Result<FileOrigin<'a>, Abort> {
+        let windows = windows.map(|windows| windows.of(entry));
+        let (queries, keeps_action) = match self.share {
+            Share::All => (None, false),
+            // A store needs complete decisions for its rows.
+            Share::Observe { queries, keeps_actions } => (windows.map(|_| queries), keeps_actions),
+            Share::Decide { queries } => {
+                *state.sandbox.observations() = self.carried(entry)?;
+                (Some(queries), false)
+            }
+        };
+        Ok(FileOrigin { windows, queries, keeps_action })
+    }
+
+    /// Returns the observations that earlier tasks have made for an event.
+    fn carried(&self, entry: &Entry<'_>) -> Result<Observations, Abort> {
+        if entry.observations.is_empty() {
+            return Ok(Observations::default());
+        }
+
+        let program = &self.log.codec.policy(entry).logic.program;
+        Observations::decode(program, entry.observations).map_err(|error| self.failure(entry, error))
+    }
+
+    /// Reports an event whose row cannot be written.
+    fn reject(
+        &self,
+        entry: &Entry<'_>,
+        error: &Abort,
+        is_new: bool,
+        pass: &mut Pass<'_>,
+    ) -> Result<(), Abort> {
+        let reason = match error {
+            Abort::Write(error) => error.message(self.catalog),
+            error => error.to_string(),
+        };
+
+        // Other tasks may have counted the event already.
+        if !matches!(self.share, Share::All) {
+            return Err(self.failure(entry, format!("{reason}; correct or remove it")));
+        }
+
+        // If the store has taken over from the windows, they have reported what they could check.
+        if is_new || !matches!(error, Abort::User(_)) {
+            (pass.rejected)(entry.location, reason);
+        }
+        Ok(())
+    }
+
+    fn failure(&self, entry: &Entry<'_>, error: impl std::fmt::Display) -> Abort {
+        Abort::user(format!("cannot evaluate {}: {error}", self.log.codec.describe(entry)))
+    }
+
+    /// Runs a backtest. Events that violate a constraint go to `rejected`.
     ///
     /// # Errors
     ///
@@ -235,71 +394,39 @@ impl<'p> OfflineRun<'p> {
         &self,
         ranking: RankingOptions,
         progress: &mut dyn Progress,
-        rejected: &mut Vec<Rejection>,
+        rejected: Rejections<'_>,
     ) -> Result<BacktestResult, Abort> {
-        let pack = &self.log.policies[0].id.pack;
-        let period = i64::MIN..i64::MAX;
-        let backtest =
-            Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
-        backtest.ranking.check(&self.log.policies)?;
+        ranking.check(&self.log.codec.policies)?;
+        let tallies = self.measure(&ranking, progress, rejected)?;
+        Ok(self.result(ranking, tallies))
+    }
 
-        let scratch = &MemoryScratch::unlimited();
-        let mut tallies: Vec<_> = self
-            .log
-            .policies
-            .iter()
-            .map(|policy| Measurements::new(policy, &backtest.ranking, scratch))
-            .collect();
-        self.replay(&|_| true, progress, rejected, &mut |index, event| {
-            tallies[self.log.entries[index].policy as usize].record(event);
+    fn measure(
+        &self,
+        ranking: &RankingOptions,
+        progress: &mut dyn Progress,
+        rejected: Rejections<'_>,
+    ) -> Result<Vec<Measurements<'p>>, Abort> {
+        let policies = self.log.codec.policies.iter();
+        let mut tallies =
+            Vec::from_iter(policies.map(|policy| Measurements::new(policy, ranking, &self.log.scratch)));
+        self.replay(Needs::Decisions(&|_, _| true), progress, rejected, &mut |event| {
+            tallies[event.entry.policy].record(&event.replayed());
             Ok(())
         })?;
 
+        Ok(tallies)
+    }
+
+    fn result(&self, ranking: RankingOptions, tallies: Vec<Measurements<'_>>) -> BacktestResult {
+        let pack = self.pack();
+        let period = i64::MIN..i64::MAX;
+        let backtest =
+            Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
+
         let mut result = backtest.result(tallies);
         result.warnings.extend(self.warnings());
-        Ok(result)
-    }
-
-    /// Splits the period into parts of up to `events` events for [`OfflineRun::export_part`]. Returns `None`
-    /// if each event depends on the decisions before it.
-    pub fn independent_parts(&self, set: &TrainingSet<'_>, events: usize) -> Option<Vec<Range<usize>>> {
-        if self.histories.is_none() || !std::ptr::eq(set.policy, self.log.policies[0]) {
-            return None;
-        }
-
-        let starts = self.selected.clone().step_by(events);
-        Some(starts.map(|start| start..self.selected.end.min(start + events)).collect())
-    }
-
-    /// Produces the rows of one of the [`OfflineRun::independent_parts`], without evaluating any rule.
-    pub fn export_part(
-        &self,
-        set: &TrainingSet<'_>,
-        part: Range<usize>,
-        sink: RowSink<'_>,
-    ) -> Result<(), Abort> {
-        let state = State::new(self)?;
-        let program = &set.policy.logic.program;
-        let mut values = Vec::new();
-        let mut row = Vec::new();
-        let mut observations = Observations::default();
-        let histories = self.histories.as_deref().unwrap_or_default();
-
-        for index in part {
-            let entry = &self.log.entries[index];
-            let decision = self.decision(entry, take(&mut values));
-            let event = &decision.event;
-            let inputs =
-                PrebuiltInputs::new(set.policy, &state.sandbox.store, histories, index, event, entry.at_us);
-            let observe = || program.observe_into(&mut observations, event, entry.at_us, &inputs);
-
-            budget::limit(budget::EVENT_STEPS, observe).map_err(|error| failure(entry, error))?;
-            set.fill(&mut row, event, entry.at_us, &observations, self.aftermath(entry, &decision))?;
-            sink(&row)?;
-            values = decision.event;
-        }
-
-        Ok(())
+        result
     }
 
     /// Produces all rows of a training set in time order. Fails like [`OfflineRun::backtest`].
@@ -307,22 +434,24 @@ impl<'p> OfflineRun<'p> {
         &self,
         set: &TrainingSet<'_>,
         progress: &mut dyn Progress,
-        rejected: &mut Vec<Rejection>,
+        rejected: Rejections<'_>,
         sink: RowSink<'_>,
     ) -> Result<(), Abort> {
         let mut row = Vec::new();
-        self.replay(&|_| true, progress, rejected, &mut |index, event| {
+        self.replay(Needs::Observations, progress, rejected, &mut |event| {
+            let Visited { entry, decided: IdentifiedDecision { decision, .. }, evidence, .. } = *event;
             if !std::ptr::eq(event.policy, set.policy) {
                 return Ok(());
             }
 
-            let entry = &self.log.entries[index];
-            let aftermath = self.aftermath(entry, event.decision);
-            set.fill(&mut row, &event.decision.event, entry.at_us, event.observations, aftermath)?;
+            let known_us = (entry.known_us != NEVER_US).then_some(entry.known_us);
+            let action = &decision.evaluation.action;
+            let aftermath = Aftermath { action, label: entry.label, known_us, evidence };
+            set.fill(&mut row, &decision.event, decision.at_us, event.observations, aftermath)?;
             sink(&row)
         })?;
 
-        if row.is_empty() { Err(set.no_events()) } else { Ok(()) }
+        if row.is_empty() && matches!(self.share, Share::All) { Err(set.no_events()) } else { Ok(()) }
     }
 
     /// Samples the events in the period. Fails like [`OfflineRun::backtest`].
@@ -330,34 +459,17 @@ impl<'p> OfflineRun<'p> {
         &self,
         examples: &mut Examples<'_>,
         progress: &mut dyn Progress,
-        rejected: &mut Vec<Rejection>,
+        rejected: Rejections<'_>,
     ) -> Result<(), Abort> {
-        let labels = (0..=self.log.labels.texts.len() as u32).map(|number| self.log.labels.get(number));
-        let means_fraud = Vec::from_iter(labels.map(|label| examples.policy.event.is_fraud(label)));
-        let is_fraud = |index: usize| means_fraud[self.log.entries[index].label as usize];
-
         // Knowing the rates in advance avoids evaluating the events that are not sampled.
-        let frauds = self.selected.clone().filter(|index| is_fraud(*index)).count();
-        examples.sampler.expect(self.selected.len() - frauds, frauds);
-        let is_admitted = |index: usize| examples.sampler.admits(index as u64, is_fraud(index)).is_some();
-        let is_wanted = Vec::from_iter((0..self.selected.end).map(is_admitted));
+        let Summary { selected, selected_frauds, .. } = self.summary;
+        examples.sampler.expect((selected - selected_frauds) as usize, selected_frauds as usize);
 
-        self.replay(&|index| is_wanted[index], progress, rejected, &mut |index, event| {
-            examples.add(index as u64, event)
+        let rates = examples.sampler.clone();
+        let event = &examples.policy.event;
+        let is_wanted = |index, entry: &Entry<'_>| rates.admits(index, event.is_fraud(entry.label)).is_some();
+        self.replay(Needs::Decisions(&is_wanted), progress, rejected, &mut |event| {
+            examples.add(event.index, &event.replayed())
         })
     }
-
-    fn aftermath<'a>(&'a self, entry: &Entry, decision: &'a StoredDecision<'_>) -> Aftermath<'a> {
-        let label = self.log.labels.get(entry.label);
-        Aftermath {
-            action: &decision.evaluation.action,
-            label,
-            known_us: (entry.known_us != NEVER_US).then_some(entry.known_us),
-            evidence: Evidence::new(self.log.policy(entry), decision, label, self.clock),
-        }
-    }
-}
-
-fn failure(entry: &Entry, error: impl std::fmt::Display) -> Abort {
-    Abort::user(format!("cannot evaluate the event on line {}: {error}", entry.location.line))
 }

@@ -1,13 +1,9 @@
 //! Reports the ways in which an offline run can differ from a server.
 
-use super::{
-    OfflineRun,
-    log::{Entry, NEVER_US},
-};
+use super::{OfflineRun, summary::LabelCounts};
 use crate::mapping::is_read;
-use rustc_hash::FxHashSet;
-use tollgate_procedures::transaction::Outcome;
-use tollgate_rules::{Policy, compile::past_action};
+use std::collections::BTreeSet;
+use tollgate_rules::Policy;
 
 impl OfflineRun<'_> {
     /// Returns a message for everything that the run cannot reproduce, and for likely mistakes in the input.
@@ -16,14 +12,14 @@ impl OfflineRun<'_> {
         if self.log.has_made_up_dates {
             warnings.push("the file has no dates, so those shown are made up and start on 2000-01-01".into());
         }
-        if self.retries > 0 {
-            warnings.push(format!("duplicate rows, which count once like a retried call: {}", self.retries));
+        if let retries @ 1.. = self.summary.retries {
+            warnings.push(format!("duplicate rows, which count once like a retried call: {retries}"));
         }
 
-        for policy in self.policies.of_pack(&self.log.policies[0].id.pack) {
+        for policy in self.policies.of_pack(self.pack()) {
             let name = &policy.id.name;
-            if self.log.policies.iter().any(|known| known.id.name == *name) {
-                let messages = [self.missing_data(policy), self.input_problems(policy)].concat();
+            if let Some(index) = self.log.codec.policies.iter().position(|known| known.id.name == *name) {
+                let messages = [self.missing_data(index), self.input_problems(index)].concat();
                 warnings.extend(messages.iter().map(|message| format!("{name}: {message}")));
             } else if policy.with_follow_ups().any(|policy| policy.logic.has_side_effects()) {
                 let reason = if policy.stores_decisions() { "has no events" } else { "is scheduled" };
@@ -34,8 +30,8 @@ impl OfflineRun<'_> {
         warnings
     }
 
-    fn missing_data(&self, policy: &Policy) -> Vec<String> {
-        let Policy { event, sources, logic, .. } = policy;
+    fn missing_data(&self, index: usize) -> Vec<String> {
+        let policy @ Policy { event, sources, logic, .. } = self.log.codec.policies[index];
         let mut found = Vec::new();
         if !sources.lists.is_empty() {
             let names = sources.lists.iter().map(|list| list.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -57,11 +53,11 @@ impl OfflineRun<'_> {
                     continue;
                 }
 
-                if self.log.policies.iter().all(|writer| writer.event.table != path.table) {
+                if self.log.codec.policies.iter().all(|writer| writer.event.table != path.table) {
                     found.push(format!("{name} is empty because no event file fills its table"));
                 } else if path.is_scattered
                     && logic.program.history_use((number, history)).depends_on_order
-                    && self.has_ties(policy, entity.value)
+                    && self.summary.ties.contains(&(index, entity.value))
                 {
                     found.push(format!(
                         "{name} has events with equal timestamps, whose order on a server depends on its \
@@ -77,7 +73,7 @@ impl OfflineRun<'_> {
             }
         }
 
-        if event.ttl.as_ref().is_some_and(|ttl| Some(ttl.column) != event.column_of(event.time)) {
+        if event.ttl.is_some() && event.ttl_from_event_us().is_none() {
             found.push("rows do not expire because the TTL does not count from the event time".to_string());
         }
         if policy.has_follow_ups() {
@@ -91,55 +87,37 @@ impl OfflineRun<'_> {
         found
     }
 
-    /// Returns whether two events have the same timestamp and the same value at index `key`.
-    fn has_ties(&self, policy: &Policy, key: usize) -> bool {
-        let ties = self.log.entries.chunk_by(|left, right| left.at_us == right.at_us);
-        ties.filter(|ties| ties.len() > 1).any(|ties| {
-            let mut keys = FxHashSet::default();
-            let mut entries = ties.iter().filter(|entry| std::ptr::eq(self.log.policy(entry), policy));
-            entries.any(|entry| !keys.insert(self.log.encoded(entry, key)))
-        })
-    }
-
-    fn input_problems(&self, policy: &Policy) -> Vec<String> {
-        let log = &self.log;
-        let event = &policy.event;
+    fn input_problems(&self, index: usize) -> Vec<String> {
+        let event = &self.log.codec.policies[index].event;
+        let LabelCounts { all, frauds, without_time, declined, declined_frauds } =
+            self.summary.policies[index];
+        let joined = |texts: &BTreeSet<String>| Vec::from_iter(texts.iter().cloned()).join(", ");
         let mut found = Vec::new();
-        let entries = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
-        let labeled = || entries().filter(|entry| entry.label != 0);
 
-        if !labeled().any(|entry| event.is_fraud(log.labels.get(entry.label))) && labeled().next().is_some() {
+        if all > 0 && frauds == 0 {
             found.push(format!(
                 "no label counts as fraud: the labels are {:.200}, but `fraud` in [event] lists {}",
-                log.labels.texts.join(", "),
+                joined(&self.summary.labels),
                 event.fraud.join(", ")
             ));
         }
 
         if event.label.is_some_and(|label| is_read(self.readers(), self.catalog, event.table, label))
-            && let count @ 1.. = labeled().filter(|entry| entry.known_us == NEVER_US).count()
+            && let count @ 1.. = without_time
         {
             found.push(format!("labels without a time, which rules never see: {count}; add --label-delay"));
         }
 
         // Exports often fill a fraud column with 0 for every payment that has no chargeback.
-        let is_declined = |entry: &&Entry| {
-            log.actions
-                .get(entry.action)
-                .is_some_and(|action| past_action(&policy.logic, action).1.is_declined())
-        };
-        let mut declined = labeled().filter(is_declined).peekable();
-        if declined.peek().is_some() && !declined.any(|entry| event.is_fraud(log.labels.get(entry.label))) {
+        if declined > 0 && declined_frauds == 0 {
             found.push(
                 "all labeled declines count as genuine; clear their labels if nobody checked them".into(),
             );
         }
 
-        let actions = log.actions.texts.iter().map(String::as_str);
-        let unknown =
-            Vec::from_iter(actions.filter(|action| past_action(&policy.logic, action).1 == Outcome::None));
-        if !unknown.is_empty() {
-            found.push(format!("the baseline omits actions of unknown meaning: {:.200}", unknown.join(", ")));
+        if !self.summary.unknown_actions.is_empty() {
+            let actions = joined(&self.summary.unknown_actions);
+            found.push(format!("the baseline omits actions of unknown meaning: {actions:.200}"));
         }
 
         found

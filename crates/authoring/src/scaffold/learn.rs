@@ -7,7 +7,7 @@ use crate::{
 };
 use anyhow::{Result, anyhow};
 use tollgate_analysis::{
-    Period, Progress,
+    MemoryScratch, Period, Progress,
     mapping::{ColumnMapping, PastEvent},
     offline::{EventLog, Location, OfflineRun},
     select_policy,
@@ -58,13 +58,13 @@ pub(super) fn suggest(
 
     let (registry, _) = check(&search.pack)?;
     let policy = policy_in(&registry, name)?;
-    let mut log = EventLog::default();
+    let mut log = EventLog::new(&MemoryScratch::unlimited());
     let mut future_rows = 0;
     progress.begin("reading events", Some(design.file.rows));
     read(source, &registry, policy, &mut |event, line| {
         // A local time that is read as UTC can be less than a day ahead.
         future_rows += u64::from(event.at_us > now_us + MICROS_PER_DAY);
-        log.add(policy, event, Location { file: 0, line });
+        log.add(policy, event, Location { file: 0, line: line.into() });
         progress.step().is_ok()
     })?;
 
@@ -79,11 +79,10 @@ pub(super) fn suggest(
         ));
     }
 
-    let mut rejected = Vec::new();
-    let in_order = |count, task: &(dyn Fn(usize) + Sync)| (0..count).for_each(task);
+    let mut conflicts = 0;
     let run =
-        OfflineRun::new(log, registry.policies(), registry.catalog(), period, &in_order, &mut rejected)?;
-    if let repeats @ 1.. = run.retries + rejected.len() {
+        OfflineRun::new(log, registry.policies(), registry.catalog(), period, &mut |_, _| conflicts += 1)?;
+    if let repeats @ 1.. = run.retries() + conflicts {
         let name = &design.id.name;
         let rows = counted(repeats, "row");
         let option = design.roles.style.name("id");
@@ -93,7 +92,7 @@ pub(super) fn suggest(
     }
 
     let mut examples = search.examples(policy)?;
-    run.sample(&mut examples, progress, &mut rejected)?;
+    run.sample(&mut examples, progress, &mut |_, _| {})?;
     let suggestions = search.finish(&examples.finish(), progress)?;
     if design.roles.label.is_some() {
         design.warnings.extend(suggestions.warnings.iter().cloned());

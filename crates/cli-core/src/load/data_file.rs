@@ -1,13 +1,15 @@
 //! A reader that returns the rows of a CSV or Parquet file as text, for commands that have no destination
 //! table.
 
-use super::{parquet::is_parquet, progress::Progress};
+use super::{
+    dataset::{Dataset, is_parquet},
+    progress::Progress,
+};
 use crate::{output::print_warning, source::Source};
 use anyhow::{Context, Result};
 use csv::StringRecord;
 use std::{
     fmt::Write as _,
-    fs::File,
     io::BufRead,
     path::Path,
     sync::{
@@ -16,15 +18,12 @@ use std::{
     },
 };
 use tollgate_authoring::scaffold::Row;
-use tollgate_formats::{
-    columnar::ParquetReader,
-    csv::{CsvFile, FileFormat, NULL, Record, TextEncoding},
-};
+use tollgate_formats::csv::{CsvFile, FileFormat, NULL, Record, TextEncoding};
 use tollgate_schema::{types::Type, value::Value};
 
 enum Rows {
     Csv { file: Box<CsvFile<Box<dyn BufRead>>>, guesses_encoding: bool },
-    Parquet(Box<ParquetReader>),
+    Parquet(Box<Dataset>),
 }
 
 /// An open file and its current row.
@@ -39,16 +38,15 @@ pub struct DataFile {
 }
 
 impl DataFile {
-    /// Opens a file. `format` applies only to CSV.
+    /// Opens a file, or a directory of Parquet files. `format` applies only to CSV.
     pub fn open(path: &Path, format: &FileFormat) -> Result<DataFile> {
         let name = path.display();
         let current = Record::default();
         if is_parquet(path) {
-            let file = File::open(path).with_context(|| format!("{name} could not be opened"))?;
+            let reader = Dataset::open(path)?;
             let read_bytes = Arc::default();
-            let total_bytes = Some(file.metadata()?.len());
-            let reader = ParquetReader::open(file).with_context(|| name.to_string())?;
-            let (headers, types) = reader.columns().iter().cloned().unzip();
+            let total_bytes = Some(reader.total_bytes);
+            let (headers, types) = reader.columns.iter().cloned().unzip();
             let rows = Rows::Parquet(Box::new(reader));
             return Ok(DataFile { headers, types: Some(types), rows, current, read_bytes, total_bytes });
         }
@@ -92,21 +90,12 @@ impl DataFile {
         self.current.fields.clear();
 
         let mut text = String::with_capacity(32);
-        for (value, (_, column_type)) in row.iter().zip(reader.columns()) {
-            text.clear();
-            match value {
-                Value::Null => text.push_str(NULL),
-                Value::Float(number) if number.is_nan() => text.push_str(NULL),
-                Value::Float(number) => write!(text, "{number}")?,
-                Value::Decimal(_) => text += value.to_string().trim_end_matches('0').trim_end_matches('.'),
-                Value::TinyInt(flag) if *column_type == Type::Boolean => write!(text, "{}", *flag != 0)?,
-                _ => write!(text, "{value}")?,
-            }
+        for (value, (_, column_type)) in row.iter().zip(&reader.columns) {
+            write_text(value, *column_type, &mut text)?;
             self.current.fields.push_field(&text);
         }
 
-        let fraction = self.current.line as f64 / reader.row_count() as f64;
-        self.read_bytes.store((fraction * self.total_bytes.unwrap_or(0) as f64) as u64, Ordering::Relaxed);
+        self.read_bytes.store(reader.read_bytes(), Ordering::Relaxed);
         Ok(true)
     }
 
@@ -146,6 +135,20 @@ impl DataFile {
     pub fn record(&self) -> &StringRecord {
         &self.current.fields
     }
+}
+
+/// Replaces `text` with a typed value as a CSV file would have it. Returns false if that text means NULL.
+pub(crate) fn write_text(value: &Value, column_type: Type, text: &mut String) -> Result<bool> {
+    text.clear();
+    match value {
+        Value::Null => text.push_str(NULL),
+        Value::Float(number) if number.is_nan() => text.push_str(NULL),
+        Value::Float(number) => write!(text, "{number}")?,
+        Value::Decimal(_) => *text += value.to_string().trim_end_matches('0').trim_end_matches('.'),
+        Value::TinyInt(flag) if column_type == Type::Boolean => write!(text, "{}", *flag != 0)?,
+        _ => write!(text, "{value}")?,
+    }
+    Ok(text != NULL)
 }
 
 /// Prints the warning once, although a command can read its file several times.

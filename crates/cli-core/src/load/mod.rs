@@ -3,11 +3,14 @@
 
 mod columns;
 mod data_file;
+mod dataset;
+mod lake;
 mod parquet;
 pub mod progress;
 pub mod rejects;
 
 pub use data_file::DataFile;
+pub(crate) use data_file::write_text;
 
 use super::{
     event_file::is_same_file,
@@ -20,8 +23,9 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, FromArgMatches, ValueEnum};
 use columns::{ColumnMap, Header, SEPARATORS, detect_separator};
 use csv::StringRecord;
+use dataset::is_parquet;
 use parking_lot::Mutex;
-use parquet::{ParquetInput, is_parquet};
+use parquet::ParquetInput;
 use progress::Progress;
 use rejects::Rejects;
 use std::{
@@ -46,7 +50,7 @@ use tollgate_sys::{clock, stop::StopSignal};
 pub struct Load {
     /// Name of the destination table
     table: String,
-    /// Input file: CSV, gzip-compressed CSV (`.gz`), Parquet (`.parquet`), or `-` for standard input
+    /// Input file: CSV, gzip-compressed CSV (`.gz`), Parquet (`.parquet` or a directory), or `-` for standard input
     #[arg(value_parser = options::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Writes large, mostly numeric Parquet files from row groups that can be filled on several threads.
+//! Writes large, mostly numeric Parquet files, one row group at a time.
 
 use super::{
     ColumnarError, Field, FieldType,
@@ -30,7 +30,7 @@ pub struct RowGroup<'f> {
 
 impl<'f> RowGroup<'f> {
     /// The row count of a full group.
-    pub const ROWS: usize = 32 << 10;
+    const ROWS: usize = 32 << 10;
 
     pub fn new(fields: &'f [Field]) -> RowGroup<'f> {
         let columns = fields.iter().map(|field| ColumnBuilder::new(field.field_type)).collect();

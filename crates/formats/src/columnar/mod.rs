@@ -3,6 +3,7 @@
 //! [`ColumnarWriter`] and [`write_result_set`] write either format, and [`ParquetReader`] reads Parquet. All
 //! columns are written as nullable, so that files remain compatible across schema changes.
 
+mod arrow_read;
 mod batch;
 mod dataset;
 mod parquet_guard;
@@ -12,6 +13,7 @@ mod result_set;
 mod tests;
 mod writer;
 
+pub use arrow_read::ArrowReader;
 pub use batch::{Field, FieldType};
 pub use dataset::{DatasetWriter, RowGroup};
 pub use parquet_read::ParquetReader;

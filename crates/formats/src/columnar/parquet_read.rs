@@ -31,9 +31,9 @@ const BATCH_ROWS: usize = 1024;
 const BATCH_BYTES: usize = 32 << 20;
 
 /// A value, or the reason that it cannot be represented.
-type Converted = Result<Value, &'static str>;
+pub(super) type Converted = Result<Value, &'static str>;
 /// A function that converts the non-NULL value at an index of an array.
-type Converter = fn(&dyn Array, usize) -> Converted;
+pub(super) type Converter = fn(&dyn Array, usize) -> Converted;
 
 /// An iterator over the rows of a Parquet file. It ends after the first error.
 pub struct ParquetReader {
@@ -70,7 +70,7 @@ impl ParquetReader {
             for (field, stored) in
                 schema.fields().iter().zip(metadata.parquet_schema().root_schema().get_fields())
             {
-                let (column_type, convert) = converter(field.data_type(), stored.get_basic_info())
+                let (column_type, convert) = converter(field.data_type(), Some(stored.get_basic_info()))
                     .map_err(|reason| column_error(field.name(), reason))?;
                 columns.push((field.name().clone(), column_type));
                 converters.push(convert);
@@ -159,7 +159,7 @@ impl Iterator for ParquetReader {
     }
 }
 
-fn column_error(name: &str, reason: &str) -> ColumnarError {
+pub(super) fn column_error(name: &str, reason: &str) -> ColumnarError {
     ColumnarError::Column { name: name.to_string(), reason: reason.to_string() }
 }
 
@@ -198,7 +198,10 @@ fn with_decoded_types(metadata: &ArrowReaderMetadata) -> Result<ArrowReaderMetad
 
 /// Returns the column type and converter for an Arrow type. All integers become BIGINT, because the minimum
 /// value of a narrower type would be read as NULL.
-fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Converter), &'static str> {
+pub(super) fn converter(
+    data_type: &DataType,
+    stored: Option<&BasicTypeInfo>,
+) -> Result<(Type, Converter), &'static str> {
     const TEXT: Type = Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true };
     const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
 
@@ -238,12 +241,18 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
                 array.as_primitive::<TimestampNanosecondType>().value(index).div_euclid(1000),
             ))
         }),
+        DataType::Utf8 => (TEXT, |array, index| text(array.as_string::<i32>().value(index).as_bytes())),
+        DataType::LargeUtf8 => (TEXT, |array, index| text(array.as_string::<i64>().value(index).as_bytes())),
+        DataType::Binary => (BINARY, |array, index| Ok(array.as_binary::<i32>().value(index).into())),
+        DataType::LargeBinary => (BINARY, |array, index| Ok(array.as_binary::<i64>().value(index).into())),
         DataType::Utf8View => (TEXT, |array, index| text(array.as_string_view().value(index).as_bytes())),
-        DataType::BinaryView if stored.converted_type() == ConvertedType::ENUM => {
+        DataType::BinaryView if stored.is_some_and(|it| it.converted_type() == ConvertedType::ENUM) => {
             (TEXT, |array, index| text(array.as_binary_view().value(index)))
         }
         DataType::BinaryView => (BINARY, |array, index| Ok(array.as_binary_view().value(index).into())),
-        DataType::FixedSizeBinary(_) if stored.logical_type_ref() == Some(&LogicalType::Uuid) => {
+        DataType::FixedSizeBinary(_)
+            if stored.and_then(|it| it.logical_type_ref()) == Some(&LogicalType::Uuid) =>
+        {
             (Type::Uuid, uuid)
         }
         DataType::FixedSizeBinary(_) => {

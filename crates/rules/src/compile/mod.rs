@@ -3,6 +3,7 @@
 
 mod actions;
 mod amounts;
+pub mod batch_plan;
 pub(crate) mod compiled_catalog;
 mod computed_inputs;
 mod context;

@@ -79,6 +79,11 @@ impl TokenKey {
         Ok(TokenKey { accepts: Accepts::Consistent(Arc::default()), ..TokenKey::new(secret, KeyId(0))? })
     }
 
+    /// Returns the key ID of the first token that a key [for files](TokenKey::for_files) has handled.
+    pub fn first_id(&self) -> Option<KeyId> {
+        if let Accepts::Consistent(first) = &self.accepts { first.get().copied() } else { None }
+    }
+
     /// Returns the fixed key for pack test cases, which run without a server but can quote its tokens.
     pub fn for_test_cases() -> TokenKey {
         let key = TokenKey::new(&[0; KEY_BYTES_MIN], KeyId(0)).expect("the key is long enough");

@@ -31,6 +31,8 @@ pub struct EventTable {
     pub bounds: Vec<InputBounds>,
     /// The parameters whose columns round them, such as `NUMERIC(10, 2)`.
     pub(crate) rounded: Vec<(usize, DeclaredType)>,
+    /// The declared type of each parameter's column.
+    pub declared_types: Vec<DeclaredType>,
     /// The indexes of tokenized parameters.
     pub tokens: Vec<usize>,
     /// The defaults for omitted parameters.
@@ -171,6 +173,16 @@ impl EventTable {
     /// Returns whether an event can be named, for example to label it.
     pub fn is_identified(&self) -> bool {
         self.id.is_some() || self.result_columns.is_some()
+    }
+
+    /// Returns whether a table column gets another value if the rules decline the event.
+    pub fn is_replaced_on_decline(&self, column: usize) -> bool {
+        self.declined_values.iter().any(|(replaced, _)| *replaced == column)
+    }
+
+    /// Returns the TTL, if it counts from the event time.
+    pub fn ttl_from_event_us(&self) -> Option<i64> {
+        Some(self.ttl.as_ref().filter(|ttl| Some(ttl.column) == self.column_of(self.time))?.period_us)
     }
 
     /// Returns the table column that stores a value.

@@ -56,6 +56,7 @@ pub use outputs::{OutputField, Outputs, ReviewState};
 pub use policies::{Policies, PolicyName};
 pub use policy::FollowUp;
 pub use policy::Policy;
+pub(crate) use policy::unique_keys;
 pub use rule::{Guard, Precedence, Rule};
 pub(crate) use rule::{SideEffect, in_same_table, is_before};
 pub(crate) use scoring::{GROUPS_MAX, SCORE_MAX, ScoreFormula};

@@ -16,7 +16,7 @@ use tollgate_cel::Operand;
 use tollgate_procedures::statistics::{CountedDecision, Statistics};
 use tollgate_procedures::{parameter::partition_of, transaction::Outcome};
 use tollgate_schema::{
-    catalog::{Catalog, TableId},
+    catalog::{Catalog, TableDef, TableId},
     codec::ParamReader,
     ring::Ring,
     value::{Value, convert},
@@ -60,6 +60,13 @@ impl Policy {
         std::iter::once(self).chain(self.follow_ups.iter().map(|follow_up| &follow_up.rules))
     }
 
+    /// Returns the entity tables, and the histories that the rules read. A table can occur more than once.
+    pub fn tables_read(&self) -> impl Iterator<Item = TableId> {
+        self.sources.entities.iter().enumerate().flat_map(|(entity, path)| {
+            path.histories_read(entity, &self.logic.program).map(|history| history.table).chain(path.row)
+        })
+    }
+
     /// Returns whether the rules access a ledger of the entity, or a label can revoke its rewards.
     pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
         let ledgers = &self.sources.entities[entity].ledgers;
@@ -95,6 +102,13 @@ impl Policy {
         self.event.id.is_some() && !self.trigger.is_local
     }
 
+    /// Returns whether events with distinct IDs can violate a unique key of their `table`.
+    pub fn has_other_keys(&self, table: &TableDef) -> bool {
+        let identity = [self.event.id.and_then(|id| self.event.column_of(id)), table.partition_column];
+        unique_keys(table)
+            .any(|key| !identity.iter().all(|column| column.is_some_and(|it| key.contains(&it))))
+    }
+
     /// Returns the index of the partitioning key among the event's values.
     pub fn home(&self) -> usize {
         self.event.home
@@ -126,6 +140,14 @@ impl Policy {
     pub fn runs_in_one_partition(&self) -> bool {
         self.trigger.is_local && self.trigger.routing.decision_ids.is_none()
     }
+}
+
+/// Returns the columns of each unique key. A key with expressions has none.
+pub(crate) fn unique_keys(table: &TableDef) -> impl Iterator<Item = &[usize]> {
+    let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.columns[..]);
+    let indexes = table.indexes.iter().filter(|index| index.unique).map(|index| &index.columns[..]);
+    let expressions = table.expression_indexes.iter().filter(|index| index.unique.is_some());
+    keys.chain(indexes).chain(expressions.map(|_| &[][..]))
 }
 
 impl Statistics for Policy {

@@ -130,6 +130,15 @@ pub struct HistoryPath {
 }
 
 impl HistoryPath {
+    /// Returns the column of `table` in which the entity's key is looked up.
+    pub fn key_column(&self, table: &TableDef) -> Option<usize> {
+        match (self.index, &table.kind) {
+            (Some(index), _) => table.indexes[index].columns.first().copied(),
+            (None, TableKind::Table(TableOrganization::History { key, .. })) => Some(*key),
+            (None, _) => None,
+        }
+    }
+
     /// Returns the access path by key and time, or `None` if only a full scan would work.
     pub fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
         let Slot::Fixed { offset } = table.layout.slots[time] else { return None };

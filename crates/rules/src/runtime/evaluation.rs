@@ -35,7 +35,21 @@ pub fn evaluate<'p>(
     is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
 ) -> Result<(Evaluation<'p>, Hits), Abort> {
-    budget::limit(budget::EVENT_STEPS, || evaluate_rules(logic, event, at_us, inputs, is_muted, buffers))
+    let observe = |observations: &mut _| logic.program.observe_into(observations, event, at_us, inputs);
+    evaluate_with(logic, event, at_us, observe, is_muted, buffers)
+}
+
+/// Works like [`evaluate`], but `observe` makes the observations.
+#[inline(always)]
+pub fn evaluate_with<'p>(
+    logic: &'p RuleLogic,
+    event: &[Value],
+    at_us: i64,
+    observe: impl FnOnce(&mut Observations),
+    is_muted: impl FnMut(&Rule) -> bool,
+    buffers: &mut Buffers,
+) -> Result<(Evaluation<'p>, Hits), Abort> {
+    budget::limit(budget::EVENT_STEPS, || evaluate_rules(logic, event, at_us, observe, is_muted, buffers))
         .map_err(|error| Abort::User(error.to_string()))
 }
 
@@ -44,11 +58,11 @@ fn evaluate_rules<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
-    inputs: &impl RuleInputs,
+    observe: impl FnOnce(&mut Observations),
     mut is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
 ) -> (Evaluation<'p>, Hits) {
-    logic.program.observe_into(&mut buffers.observations, event, at_us, inputs);
+    observe(&mut buffers.observations);
     let evaluated = evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
     let mut hits = Hits::default();
     let mut decided_table = None;

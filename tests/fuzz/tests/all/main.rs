@@ -16,6 +16,7 @@ mod amplification;
 mod driver;
 mod memory;
 mod mutate;
+mod offline_memory;
 mod regressions;
 
 /// Defines one test per decoder, so that each has its own time budget and failures are reported by name.
