@@ -1,0 +1,17 @@
+"""Backtests, training sets and tables on Apache Spark. Install the package with its `spark` extra.
+
+See docs/guides/spark.md in the Tollgate repository.
+"""
+
+from ._replay import RejectedRowsError, SequentialPolicyError, backtest, training_set
+from ._table import merge_lake
+from ._tasks import TaskError
+
+__all__ = [
+    "RejectedRowsError",
+    "SequentialPolicyError",
+    "TaskError",
+    "backtest",
+    "merge_lake",
+    "training_set",
+]
