@@ -76,8 +76,8 @@ CREATE TABLE TOLLGATE_OFFSETS (
 );
 CREATE INDEX TOLLGATE_OFFSETS_OF_GROUP ON TOLLGATE_OFFSETS (GROUP_ID, TOPIC, PART);
 
--- The position of each export in this partition's streams. A Parquet export also stores NAME/claim (the end
--- offset of the file being written) and NAME/picture (the start of the period of the last full table export).
+-- The position of each export in this partition's streams. A Parquet export also stores NAME/picture (the
+-- start of the period of the last full table export).
 CREATE TABLE TOLLGATE_EXPORTS (
   NAME           VARCHAR(128 BYTES)  NOT NULL,
   STREAM         VARCHAR(249 BYTES)  NOT NULL,
@@ -579,4 +579,32 @@ CREATE TABLE TOLLGATE_CELL (
   TOPIC_PARTITIONS INTEGER                NOT NULL,
   PARTITIONS       VARCHAR(1048576 BYTES) NOT NULL,  -- such as 0-2,7
   PRIMARY KEY (KEY_COLUMN)
+);
+
+-- The state of each Parquet export. Stored in partition 0.
+CREATE TABLE TOLLGATE_LAKES (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  STATE          VARCHAR(1048576 BYTES) NOT NULL, -- JSON
+  PRIMARY KEY (NAME)
+);
+
+-- The tables and lists whose changes are recorded in TOLLGATE_JOURNAL. Copied to every partition.
+CREATE TABLE TOLLGATE_JOURNALED (
+  NAME           VARCHAR(256 BYTES)  NOT NULL,
+  HAS_HISTORY    TINYINT             NOT NULL,  -- 1 until the earlier data has been exported
+  PRIMARY KEY (NAME)
+);
+
+-- The decisions, changes and erasures that await a Parquet export.
+CREATE STREAM TOLLGATE_JOURNAL (
+  KIND           TINYINT             NOT NULL,
+  SUBJECT        VARCHAR(256 BYTES)  NOT NULL,
+  EVENT          VARCHAR(64 BYTES),
+  ENTITY_KEY     VARCHAR(1048576 BYTES),
+  FIELD          VARCHAR(256 BYTES),
+  CONTENT        VARCHAR(1048576 BYTES),
+  KNOWN_AT       TIMESTAMP,
+  UNTIL          TIMESTAMP,
+  IS_SUPERSEDED  TINYINT             NOT NULL,
+  DECISION       VARBINARY(1048576)  NOT NULL
 );

@@ -26,6 +26,10 @@ pub const INTERNAL_PREFIX: &str = "TOLLGATE_";
 pub const VERDICTS_STREAM: &str = "TOLLGATE_VERDICTS";
 /// The built-in stream of findings.
 pub const FINDINGS_STREAM: &str = "TOLLGATE_FINDINGS";
+/// The stream of the decisions, changes and erasures that await a Parquet export.
+pub const JOURNAL_STREAM: &str = "TOLLGATE_JOURNAL";
+/// The table that lists the tables and lists whose changes the journal records.
+pub const JOURNALED_TABLE: &str = "TOLLGATE_JOURNALED";
 
 /// The name prefix of the placeholders that replace dropped tables.
 const DROPPED_PREFIX: &str = "TOLLGATE_DROPPED_";

@@ -20,6 +20,7 @@ pub mod duration;
 pub mod expression;
 pub mod fingerprint;
 pub mod lexer;
+pub mod lake;
 pub mod mask;
 pub mod plpgsql;
 pub mod record;

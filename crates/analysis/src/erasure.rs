@@ -5,10 +5,12 @@
 //! Matches are deleted in small batches while the search runs.
 
 mod decisions;
+mod lake;
 
 use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use decisions::DecisionIds;
+pub use lake::ErasedKey;
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_casework::{
     comments::{self, CommentKind, words},
@@ -38,7 +40,7 @@ use tollgate_rules::{
     runtime::{cases, decision_ids, lists, system_tables::id_of},
 };
 use tollgate_schema::{
-    catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
+    catalog::{Catalog, GroupExpr, PackDef, TableDef, TableId, TableKind},
     decision_tables::{DecisionRow, DecisionTable},
     fingerprint::fingerprint,
     record::column_value,
@@ -74,6 +76,8 @@ system_call! {
         /// The fingerprint of the catalog at the time of the search.
         fingerprint: u32,
         matches: Vec<MatchedRow>,
+        /// The keys to remove from Parquet exports.
+        keys: Vec<ErasedKey>,
     }
 }
 
@@ -159,6 +163,14 @@ impl<'p> KeyColumns<'p> {
         KeyColumns { all: by_table.values().flatten().copied().collect(), by_table }
     }
 
+    /// Returns the tables and streams that a pack declares or writes.
+    fn tables(&self, catalog: &Catalog, pack: &PackDef) -> Result<BTreeSet<TableId>, Abort> {
+        let declared = tollgate_rules::compile::pack_schema::declare(pack);
+        let declared = declared.map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
+        let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
+        Ok(declared.chain(self.by_table.keys().copied()).collect())
+    }
+
     /// Returns the indexes of the key columns in a table. For a table that no policy writes, the partitioning
     /// column is preferred.
     fn positions(&self, id: TableId, table: &TableDef) -> Vec<usize> {
@@ -237,6 +249,7 @@ pub fn run(
         search.tables(pack, &columns)?;
         search.delete_batch()?;
         search.audit_log()?;
+        search.lake(policies, pack, &columns)?;
         matches = search.matches;
     }
 
@@ -256,13 +269,8 @@ impl<'v> Search<'_, 'v> {
     fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
         let catalog = self.snapshot.catalog();
         let key = self.key.clone();
-        let declared = tollgate_rules::compile::pack_schema::declare(pack)
-            .map_err(|error| Abort::Internal(error.to_string()))?
-            .0
-            .tables;
-        let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
 
-        for id in declared.chain(key_columns.by_table.keys().copied()).collect::<BTreeSet<_>>() {
+        for id in key_columns.tables(catalog, pack)? {
             let table = catalog.table(id);
             let columns = key_columns.positions(id, table);
 
@@ -505,6 +513,7 @@ impl<'v> Search<'_, 'v> {
         (self.delete)(Erase {
             fingerprint: self.matches.fingerprint,
             matches: std::mem::take(&mut self.batch),
+            keys: Vec::new(),
         })
     }
 
@@ -667,6 +676,7 @@ fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), 
             check_schema(store, call.fingerprint)?;
             for matched in call.matches.iter().filter(|matched| matched.partition == partition) {
                 let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
+                lake::record_row(policies, store, matched.table, row, now_us)?;
                 if tables.decisions().contains(&matched.table) {
                     indexer::count_before_delete(
                         policies,
@@ -688,6 +698,7 @@ fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), 
         Ok(())
     })?;
 
+    lake::record_keys(tx.stores()[0], &call.keys, now_us)?;
     for matched in call.matches.iter().filter(|matched| tables.decisions().contains(&matched.table)) {
         let decision = DecisionRow(RowRef { fixed: &matched.fixed, tail: &matched.tail });
         decision_ids::forget(tx, &tables, &id_of(decision.id()))?;

@@ -23,7 +23,7 @@ use tollgate_rules::{
         text_of,
     },
     runtime::{
-        decision_ids,
+        decision_ids, journal,
         label_times::Horizon,
         labels, retention,
         stored_decision::{DecisionExtras, IdentifiedDecision, ImportOrigin, LabelRecord, StoredDecision},
@@ -364,6 +364,7 @@ fn import_event(
 
     decision.extras.labels.extend(label.map(|(_, record)| record));
     policy.insert_decision(partitions, home, &id, &decision)?;
+    journal::record_decision(policy, partitions.store_mut(home), &id, &decision)?;
     indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
 
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };

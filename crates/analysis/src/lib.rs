@@ -7,6 +7,7 @@
 //! - [`training`] exports features and labels, and [`examples`] samples them for learning rules.
 //! - [`offline`] runs backtests and exports on files, whose columns [`mapping`] converts to events.
 //! - [`drift`] compares samples of the decisions of two periods.
+//! - [`journal`] reads the history that precedes a Parquet export.
 //! - [`erasure`] finds and deletes the data about one entity.
 //!
 //! Analyses stream their input and sort it in [`Scratch`] storage, so the history may exceed the memory. Run
@@ -22,6 +23,7 @@ pub mod examples;
 mod gaps;
 pub mod groups;
 pub mod import;
+pub mod journal;
 mod label_replay;
 pub mod mapping;
 mod metrics;

@@ -91,7 +91,7 @@ impl<'a> Restorable<'a> {
             self.write_files(&staging, progress)?;
             warnings = options.run(&offline::recover(&staging, self.partitions())?, data_dir, progress)?;
             fs::remove_dir_all(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
-            create(&data_dir.join(RESTORED))?;
+            mark_restored(data_dir)?;
 
             // Exports and backups of the old partitions cannot be continued, so this is a new database.
             directory::write_new_identity(data_dir, options.partitions)
@@ -174,7 +174,7 @@ impl<'a> Restorable<'a> {
     /// Completes a data directory whose snapshots and log have been written.
     fn write_identity(&self, data_dir: &Path) -> Result<()> {
         let backup = self.source.backup;
-        create(&data_dir.join(RESTORED))?;
+        mark_restored(data_dir)?;
         File::open(data_dir.join("snapshots"))?.sync_all()?;
         File::open(data_dir)?.sync_all()?;
 
@@ -422,6 +422,13 @@ fn earliest_restorable_us(
     let source = archive.choose(Some(taken_us))?;
     let (plan, _) = plan(archive, &source, Some(taken_us), progress)?;
     Ok(plan.ok().map(|plan| plan.earliest_us))
+}
+
+/// Records the time of the restore, by which Parquet exports notice it.
+fn mark_restored(data_dir: &Path) -> io::Result<()> {
+    let mut file = create(&data_dir.join(RESTORED))?;
+    write!(file, "{}", tollgate_sys::clock::wall_us())?;
+    file.sync_all()
 }
 
 fn create(path: &Path) -> io::Result<File> {

@@ -14,8 +14,11 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, builder::BoolishValueParser};
 use std::path::{Path, PathBuf};
 use tollgate_formats::csv::{FileFormat, Separator, TextEncoding};
-use tollgate_rules::model::{ImportDefaults, NumberFormat};
-use tollgate_schema::duration;
+use tollgate_rules::{
+    Policy,
+    model::{ImportDefaults, NumberFormat},
+};
+use tollgate_schema::{duration, lake};
 
 /// The number of rows between progress updates.
 const PROGRESS_ROWS: u64 = 4096;
@@ -122,6 +125,14 @@ impl FileOptions {
 /// Returns whether two paths refer to the same existing file.
 pub fn is_same_file(left: &Path, right: &Path) -> bool {
     left.canonicalize().is_ok_and(|left| right.canonicalize().is_ok_and(|right| left == right))
+}
+
+/// Returns the directory of a policy's decisions if `path` is a whole Parquet export, and otherwise `path`.
+pub fn events_of(path: &Path, policy: &Policy) -> PathBuf {
+    let dataset = path.join(policy.event.table_name.to_lowercase());
+    let mut entries = dataset.read_dir().into_iter().flatten().flatten();
+    let is_exported = entries.any(|entry| entry.file_name().to_string_lossy().starts_with(lake::DATE));
+    if is_exported { dataset } else { path.to_path_buf() }
 }
 
 /// An open event file.

@@ -7,7 +7,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, TableId, TableKind},
+    catalog::{Catalog, JOURNAL_STREAM, TableDef, TableId, TableKind},
     suggest::did_you_mean,
 };
 use tollgate_sys::http_client::Url;
@@ -24,7 +24,9 @@ pub struct ExportConfig {
     #[serde(deserialize_with = "backup::optional_location")]
     pub to: Option<StorageLocation>,
     pub streams: Vec<String>,
-    /// Tables to export in full at regular intervals (Parquet only).
+    /// Packs whose decisions, changes and erasures to export (Parquet only).
+    pub packs: Vec<String>,
+    /// Tables to export (Parquet only): event tables incrementally, and others in full at regular intervals.
     pub tables: Vec<String>,
     /// Delivery guarantee. `None` selects the default for the destination.
     pub mode: Option<ExportMode>,
@@ -39,7 +41,7 @@ pub struct ExportConfig {
     /// Whether a row that Kafka rejects becomes a dead letter, instead of blocking the export.
     pub skip_rejected_rows: bool,
     /// Whether to force an exactly-once export to resume from the locally stored offset. This is needed if
-    /// Kafka has lost the export's state, or if the data lake already has files with later offsets.
+    /// Kafka has lost the export's state.
     pub reset: bool,
     /// Additional librdkafka properties.
     pub properties: BTreeMap<String, String>,
@@ -62,6 +64,7 @@ impl Default for ExportConfig {
             brokers: String::new(),
             to: None,
             streams: Vec::new(),
+            packs: Vec::new(),
             tables: Vec::new(),
             mode: None,
             format: None,
@@ -181,6 +184,7 @@ impl ExportConfig {
             ("topic_prefix", !self.topic_prefix.is_empty()),
             ("topics", !self.topics.is_empty()),
             ("skip_rejected_rows", self.skip_rejected_rows),
+            ("reset", self.reset),
             ("properties", !self.properties.is_empty()),
             ("format", self.format() != ExportFormat::Parquet),
             ("mode", self.mode() != ExportMode::ExactlyOnce),
@@ -198,9 +202,9 @@ impl ExportConfig {
         }
 
         require!(
-            ["export.streams", "export.tables"],
-            !(self.streams.is_empty() && self.tables.is_empty()),
-            "export {name}: streams and tables cannot both be empty"
+            ["export.packs", "export.streams", "export.tables"],
+            !(self.packs.is_empty() && self.streams.is_empty() && self.tables.is_empty()),
+            "export {name}: packs, streams and tables cannot all be empty"
         );
 
         for (key, ms) in [("every_ms", self.every_ms), ("tables_every_ms", self.tables_every_ms)] {
@@ -236,6 +240,7 @@ impl ExportConfig {
         );
 
         let parquet_only = [
+            ("packs", !self.packs.is_empty()),
             ("tables", !self.tables.is_empty()),
             ("format", self.format() == ExportFormat::Parquet),
             ("every_ms", self.every_ms != defaults.every_ms),
@@ -278,6 +283,7 @@ impl ExportConfig {
         let mut found: Vec<ExportedStream<'a>> = Vec::new();
         for stream in &self.streams {
             let id = catalog.find(stream).filter(|&id| catalog.table(id).is_stream());
+            let id = id.filter(|&id| catalog.table(id).name != JOURNAL_STREAM);
             let Some(id) = id else {
                 let hint = did_you_mean(stream, catalog.streams().map(|def| def.name.as_str()));
                 anyhow::bail!("export {name}: streams: unknown stream {stream}{hint}")
@@ -346,6 +352,9 @@ impl ExportConfig {
     /// Returns the destination of a stream or table: a Kafka topic or a directory in the data lake.
     pub fn topic_of(&self, def: &TableDef) -> String {
         if let Some(location) = &self.to {
+            if def.name == JOURNAL_STREAM {
+                return location.to_string();
+            }
             return format!("{}/{}", location.to_string().trim_end_matches('/'), def.name.to_lowercase());
         }
 
@@ -393,7 +402,8 @@ pub(crate) fn check(exports: &[ExportConfig]) -> Result<(), InvalidSetting> {
 
         for other in exports[..index].iter().filter(|other| other.is_lake() && other.to == export.to) {
             let names = |export: &ExportConfig| -> Vec<String> {
-                export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase()).collect()
+                let tables = export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase());
+                tables.chain(export.packs.iter().map(|pack| format!("pack {pack}"))).collect()
             };
             if let Some(name) = names(export).iter().find(|name| names(other).contains(name)) {
                 return Err(invalid!(

@@ -13,10 +13,10 @@
 mod decision_tests;
 
 use crate::{idempotency, limits};
-use tollgate_procedures::builtin::{self, exports, imports};
+use tollgate_procedures::builtin::{self, exports, imports, lake};
 use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
-    catalog::{Catalog, TableId, TableKind, Ttl},
+    catalog::{Catalog, JOURNAL_STREAM, TableId, TableKind, Ttl},
     decision_tables::{self, DecisionTable},
     derived,
     row::RowBuf,
@@ -86,7 +86,9 @@ impl Retention {
 
         let (_, next) = store.stream_bounds(stream);
         let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
-            let position = exports::position(store, &export.export, name).unwrap_or(0);
+            // An export has a position in the journal as soon as it follows anything.
+            let start = if name == JOURNAL_STREAM { next } else { 0 };
+            let position = exports::position(store, &export.export, name).unwrap_or(start);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
 
@@ -270,7 +272,9 @@ impl Expiry {
     pub(crate) fn trim_streams(&self, store: &mut Store, retention: &Retention) {
         for &stream in &self.streams {
             let (first, next) = store.stream_bounds(stream);
-            if next - first > retention.stream_rows.min(notifications::ROWS_MAX) {
+            if first < next && store.catalog().table(stream).name == JOURNAL_STREAM {
+                retention.trim(store, stream, next);
+            } else if next - first > retention.stream_rows.min(notifications::ROWS_MAX) {
                 let before = retention.first_within_limit(store, stream, next);
                 retention.trim(store, stream, before);
             }
@@ -429,6 +433,10 @@ impl TtlTable {
         if retention::is_rebasing(store, self.table)
             && self.events.is_some_and(|events| !store.is_empty(events))
         {
+            return None;
+        }
+
+        if self.waits_for_imports && lake::awaits_export(store, self.table) && !store.has_corrupt_file() {
             return None;
         }
 

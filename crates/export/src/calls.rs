@@ -33,6 +33,8 @@ pub(crate) enum CallError {
 /// Call timeout. Exceeding it suggests a stalled disk; the export reports the error and retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+const SCHEMA_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// One export thread's blocking interface to the node.
 pub(crate) struct Caller {
     pub(crate) node: SourceNode,
@@ -63,20 +65,23 @@ impl Caller {
         partition: PartitionId,
         call: &C,
     ) -> Result<Pending<C::Answer>, CallError> {
+        self.submit(Some(partition), call)
+    }
+
+    fn submit<C: SystemCall>(
+        &self,
+        partition: Option<PartitionId>,
+        call: &C,
+    ) -> Result<Pending<C::Answer>, CallError> {
         let mut calls = SystemCalls::essential(&self.node.router);
-        let handle = calls.add(Some(partition), call)?;
+        let handle = calls.add(partition, call)?;
         let pending = self.block_on(calls.submit(RunOn::Executor))?;
-        Ok(Pending { procedure: C::NAME, partition, pending, handle })
+        Ok(Pending { procedure: C::NAME, partition: partition.unwrap_or(0), pending, handle })
     }
 
     /// Starts reading a range of stream rows.
     pub(crate) fn rows(&self, range: SliceRange) -> Result<PendingRows, CallError> {
-        let SliceRange { stream, partition, .. } = range;
-        Ok(PendingRows {
-            stream,
-            partition,
-            pending: stream_read::start(&self.node.executors, range, RunOn::Executor)?,
-        })
+        Ok(PendingRows { range, pending: stream_read::start(&self.node.executors, range, RunOn::Executor)? })
     }
 
     /// Submits a call and waits for its result.
@@ -86,6 +91,11 @@ impl Caller {
         call: &C,
     ) -> Result<C::Answer, CallError> {
         self.start(partition, call)?.wait(self)
+    }
+
+    /// Submits a multi-partition call and waits for its result.
+    pub(crate) fn call_all<C: SystemCall>(&self, call: &C) -> Result<C::Answer, CallError> {
+        self.submit(None, call)?.wait(self)
     }
 }
 
@@ -120,15 +130,26 @@ impl<A: Message> Pending<A> {
 
 /// An in-flight stream read.
 pub(crate) struct PendingRows {
-    stream: TableId,
-    partition: PartitionId,
+    range: SliceRange,
     pending: stream_read::Pending,
 }
 
 impl PendingRows {
+    /// Returns the rows once the node's registry describes all of their columns.
     pub(crate) fn wait(self, caller: &Caller) -> Result<StreamSlice, CallError> {
-        let PendingRows { stream, partition, pending } = self;
-        let slice = caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, pending.slice()).await });
+        let PendingRows { range, pending } = self;
+        let SliceRange { stream, partition, .. } = range;
+        let read = async {
+            let mut slice = pending.slice().await?;
+            // Partitions switch to a new schema shortly before the registry does.
+            while !slice.has_layout(&caller.node.router.registry().catalog().table(stream).layout) {
+                tokio::time::sleep(SCHEMA_POLL_INTERVAL).await;
+                slice = stream_read::read(&caller.node.executors, range).await?;
+            }
+            Ok::<_, AdmissionError>(slice)
+        };
+
+        let slice = caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, read).await });
         let slice = slice.map_err(|_| CallError::ReadTimedOut { stream, partition })??;
 
         if slice.rows().next().is_some() {

@@ -43,7 +43,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     thread::JoinHandle,
-    time::Instant,
+    time::{Duration, Instant},
 };
 use tollgate_config::{
     StorageLocation,
@@ -53,9 +53,10 @@ use tollgate_formats::{Encoder, Format, Options};
 use tollgate_node::{
     calls::schema_change::SchemaDependent, runtime::thread::join, settings::replicated::ReplicatedConfig,
 };
+use tollgate_procedures::builtin::lake::LakeStart;
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
-use tollgate_sys::stop::StopSignal;
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Rejects an export that requires a Cargo feature that this build lacks.
 pub fn check_features(export: &ExportConfig) -> Result<()> {
@@ -133,11 +134,26 @@ pub struct Exports {
 impl Exports {
     /// Starts one thread per at-least-once export, one per stream partition of an exactly-once export, and up
     /// to two per Parquet export.
-    pub fn start(configured: &[ExportConfig], node: &SourceNode) -> Result<Exports> {
+    ///
+    /// `suspended` names the exports for which this node has no destination.
+    pub fn start(configured: &[ExportConfig], suspended: Vec<String>, node: &SourceNode) -> Result<Exports> {
         let mut exports = Exports { stop: Arc::default(), threads: Vec::new() };
+        let lakes = configured.iter().filter(|export| node.stats.has_batches(export));
+        let names = lakes.map(|export| export.name.clone()).chain(suspended).collect();
+        let start = LakeStart { exports: names, restored_us: node.restored_us };
+
+        // A restore or a removed export must be recorded even if no Parquet export runs now.
+        let caller = Caller::new(node.clone(), "")?;
+        let call = start.clone();
+        exports.spawn(Vec::new(), move |stop| {
+            while caller.call_all(&call).is_err() && !stop.is_stopped() {
+                stop.wait_until(clock::now() + Duration::from_secs(1));
+            }
+        })?;
+
         for export in configured {
             if export.is_lake() {
-                exports.start_lake(export, node)?;
+                exports.start_lake(export, &start, node)?;
                 continue;
             }
 
@@ -178,12 +194,12 @@ impl Exports {
 
     /// Starts separate threads for streams and tables, so that a large table export does not delay stream
     /// rows.
-    fn start_lake(&mut self, export: &ExportConfig, node: &SourceNode) -> Result<()> {
+    fn start_lake(&mut self, export: &ExportConfig, start: &LakeStart, node: &SourceNode) -> Result<()> {
         let (tables, streams): (Vec<_>, Vec<_>) =
             node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
         if !streams.is_empty() {
-            let worker =
-                StreamExport::new(export.clone(), Caller::new(node.clone(), &export.name)?, &streams);
+            let caller = Caller::new(node.clone(), &export.name)?;
+            let worker = StreamExport::new(export.clone(), caller, start.clone(), &streams);
             self.spawn(streams, move |stop| worker.run(stop))?;
         }
         if !tables.is_empty() {
@@ -233,6 +249,7 @@ fn partition_export(
     export: &ExportConfig,
     stats: &Arc<PartitionExportStats>,
 ) -> Result<PartitionExport> {
-    let encoder = encoder(export, node.router.registry().catalog().table(stats.stream))?;
-    Ok(PartitionExport::new(stats.clone(), encoder, node.cluster_id))
+    let registry = node.router.registry();
+    let stream = registry.catalog().table(stats.stream);
+    Ok(PartitionExport::new(stats.clone(), encoder(export, stream)?, stream.layout.clone(), node.cluster_id))
 }

@@ -11,6 +11,10 @@ use tollgate_services::schema_registry::Schemas;
 pub struct SourceNode {
     /// Distinguishes this cluster's rows from those of other clusters.
     pub cluster_id: i64,
+    /// The time at which this node's data directory was restored, or 0.
+    pub restored_us: i64,
+    /// The cluster epoch.
+    pub epoch: u64,
     /// Whether another node may have been exporting until recently.
     pub is_in_cluster: bool,
     pub router: Arc<CallRouter>,

@@ -1,6 +1,7 @@
 //! Export status for operators: the progress and errors of each stream partition. Export threads write it,
 //! and any thread can read it.
 
+use crate::lake::is_event_table;
 use parking_lot::Mutex;
 use std::sync::{
     Arc,
@@ -8,7 +9,7 @@ use std::sync::{
 };
 use tollgate_config::export::{ExportConfig, ExportMode};
 use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
-use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_schema::catalog::{Catalog, JOURNAL_STREAM, TableId};
 use tollgate_services::status::exports::{ExportState, ExportStatusSource, LakeFiles, PartitionExportStatus};
 use tollgate_sys::clock;
 
@@ -52,8 +53,14 @@ impl ExportStats {
         for export in exports {
             let streams = export.streams(catalog).unwrap_or_default().into_iter();
             let streams = streams.map(|stream| (stream.id, Some(export.mode()), partitions));
-            let tables = export.tables(catalog).unwrap_or_default().into_iter().map(|id| (id, None, 1));
-            for (id, mode, partitions) in streams.chain(tables) {
+            let tables = export.tables(catalog).unwrap_or_default().into_iter();
+            let (events, tables): (Vec<_>, Vec<_>) = tables.partition(|id| is_event_table(catalog, *id));
+            let tables = tables.into_iter().map(|id| (id, None, 1));
+
+            let journal =
+                catalog.find(JOURNAL_STREAM).filter(|_| !export.packs.is_empty() || !events.is_empty());
+            let journal = journal.map(|id| (id, Some(export.mode()), partitions));
+            for (id, mode, partitions) in streams.chain(journal).chain(tables) {
                 for partition in 0..partitions {
                     partition_exports.push(Arc::new(PartitionExportStats {
                         export: export.name.clone(),
@@ -86,6 +93,11 @@ impl ExportStats {
             all.iter().find(|existing| existing.is_same(&new)).cloned().unwrap_or(new)
         };
         *all = partition_exports.into_iter().map(reuse_existing).collect();
+    }
+
+    /// Returns whether an export writes Parquet files of streams or packs.
+    pub(crate) fn has_batches(&self, export: &ExportConfig) -> bool {
+        export.is_lake() && self.for_export(&export.name).iter().any(|stats| stats.mode.is_some())
     }
 
     /// Returns the stats of all partitions of one export.

@@ -120,6 +120,8 @@ impl LeaderTasks {
             schemas: services.schemas.clone(),
             export_source: SourceNode {
                 cluster_id: export_cluster_id(&core),
+                restored_us: 0,
+                epoch: 0,
                 is_in_cluster: core.cluster.is_some(),
                 router: core.router.clone(),
                 executors: core.executors.clone(),
@@ -313,7 +315,12 @@ impl LeaderTasks {
         let registry = self.core.router.registry();
         tollgate_export::check(&exports, registry.catalog())?;
         self.export_source.stats.register(&exports, registry.catalog(), self.core.config.partitions);
-        *self.exports.lock() = Some(Exports::start(&exports, &self.export_source)?);
+
+        let (restored_us, epoch) =
+            tollgate_node::runtime::directory::restore_marks(&self.core.config.data_dir)?;
+        let source = SourceNode { restored_us, epoch, ..self.export_source.clone() };
+        let suspended = self.core.data_config.exports_without_target();
+        *self.exports.lock() = Some(Exports::start(&exports, suspended, &source)?);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use crate::{
 use smallvec::SmallVec;
 use std::ops::{Bound, Deref, RangeInclusive};
 use tollgate_schema::{
-    catalog::{Catalog, TableId, TableKind, TableOrganization},
+    catalog::{Catalog, JOURNAL_STREAM, JOURNALED_TABLE, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
     derived::BACKFILLS,
     record,
@@ -67,10 +67,16 @@ pub(crate) struct CopyShape {
 
 /// Links the shapes of copies and their sources, and marks the event tables.
 pub(crate) fn link_shapes(catalog: &Catalog, shapes: &mut [Shape]) {
+    if let Some(first) = shapes.first_mut() {
+        first.journal = catalog.find(JOURNAL_STREAM).zip(catalog.find(JOURNALED_TABLE));
+    }
+
     for id in 0..shapes.len() {
         let table = &catalog.tables[id];
         shapes[id].has_decisions = !table.is_internal()
             && catalog.decision_table_of(DecisionTable::Decisions, &table.name).is_some();
+        shapes[id].may_hold_entities =
+            !table.is_internal() && !shapes[id].has_decisions && table.primary_key.is_some();
 
         if let Some(copy) = CopyShape::new(catalog, shapes, id as TableId) {
             shapes[usize::from(copy.source)].copies.push(id as TableId);

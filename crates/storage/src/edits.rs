@@ -1,10 +1,64 @@
 //! Tracks the event tables in which a transaction has updated or deleted rows. Such an *edit* can leave a
-//! decision without a matching event row.
+//! decision without a matching event row. Also collects the writes to the entity tables that are exported.
 
 use crate::Store;
-use tollgate_schema::catalog::TableId;
+use tollgate_schema::{
+    catalog::TableId,
+    row::{RowBuf, RowRef},
+};
+
+/// A write to a journaled table, other than an event table.
+#[derive(Debug)]
+pub struct RowWrite {
+    pub table: TableId,
+    pub row: RowBuf,
+    pub is_deleted: bool,
+    /// The end of the undo log after the write.
+    pub(crate) undo_end: u64,
+}
 
 impl Store {
+    /// Returns the journal stream, if any export follows a table or list.
+    #[inline]
+    pub fn journal(&self) -> Option<TableId> {
+        let (journal, subjects) = self.shapes.first()?.journal?;
+        (self.count(subjects) > 0).then_some(journal)
+    }
+
+    /// Returns whether the changes to the table or list with this name belong in the journal.
+    #[inline]
+    pub fn is_journaled(&self, name: &str) -> bool {
+        let Some((_, subjects)) = self.shapes.first().and_then(|shape| shape.journal) else { return false };
+        self.count(subjects) > 0
+            && self.scan(subjects).any(|row| row.row().tail_value(0) == Some(name.as_bytes()))
+    }
+
+    /// Returns whether the writes to a table must be collected.
+    #[inline]
+    pub(crate) fn tracks_rows(&self, table: TableId) -> bool {
+        self.shapes[usize::from(table)].may_hold_entities
+            && self.is_journaled(&self.catalog().table(table).name)
+    }
+
+    /// Notes a write. Call this after pushing the undo record.
+    #[inline]
+    pub(crate) fn track_row(&mut self, table: TableId, row: RowRef<'_>, is_deleted: bool) {
+        if self.tracks_rows(table) {
+            self.row_writes.push(RowWrite {
+                table,
+                row: row.to_buf(),
+                is_deleted,
+                undo_end: self.undo.end(),
+            });
+        }
+    }
+
+    /// Removes and returns the collected writes, oldest first.
+    #[inline]
+    pub fn take_row_writes(&mut self) -> Vec<RowWrite> {
+        std::mem::take(&mut self.row_writes)
+    }
+
     /// Notes an update or delete. Call this after pushing the undo record.
     #[inline]
     pub(crate) fn track_edit(&mut self, table: TableId) {
@@ -21,10 +75,13 @@ impl Store {
         self.edits.pop().map(|(_, table)| table)
     }
 
-    /// Runs writes that keep event rows and decisions consistent, and therefore do not count as edits.
+    /// Runs writes that keep event rows and decisions consistent, and therefore do not count as edits. They
+    /// are not journaled either.
     pub fn without_edit_tracking<T>(&mut self, write: impl FnOnce(&mut Store) -> T) -> T {
         let count = self.edits.len();
+        let row_writes = self.row_writes.len();
         let result = write(self);
+        self.row_writes.truncate(row_writes);
         self.edits.truncate(count);
         result
     }

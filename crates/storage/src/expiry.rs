@@ -136,6 +136,7 @@ pub fn expire(
 
         if !is_applied || (result.touched == 0 && due.first().is_some_and(|row| time(row) == reached)) {
             let edits = store.edits.len();
+            let row_writes = store.row_writes.len();
             result.touched = due.len().min(rows_max);
             for row in &due[..result.touched] {
                 if store.delete_expired(table, row.as_ref()).is_err() {
@@ -143,6 +144,7 @@ pub fn expire(
                 }
             }
             store.edits.truncate(edits);
+            store.row_writes.truncate(row_writes);
         }
 
         let rows = rows_before.saturating_sub(store.estimated_count(table));
@@ -219,12 +221,10 @@ impl Store {
         let start = self.mark();
         let effect_bytes = self.effects.len();
         let copy_changes = self.copy_changes.len();
-        let edits = self.edits.len();
-        self.apply_cutoff(table, cutoff, due)?;
+        self.without_edit_tracking(|store| store.apply_cutoff(table, cutoff, due))?;
 
         // The copies get a cutoff of their own.
         self.copy_changes.truncate(copy_changes);
-        self.edits.truncate(edits);
 
         if self.mark() != start {
             self.effects.truncate(effect_bytes);

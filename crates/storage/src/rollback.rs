@@ -70,6 +70,7 @@ impl Store {
 
         // Forget the deferred work of the writes that were undone.
         self.edits.retain(|(undo_end, _)| *undo_end <= position);
+        self.row_writes.truncate(self.row_writes.partition_point(|write| write.undo_end <= position));
         self.copy_changes.truncate(self.copy_changes.partition_point(|change| change.undo_end <= position));
         while self.trims.back().is_some_and(|(before, ..)| *before >= position) {
             self.trims.pop_back();

@@ -62,6 +62,7 @@ impl Store {
 
             Effect::Put { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, None, Some(row));
+            self.track_row(table, row, false);
         }
 
         Ok(())
@@ -89,8 +90,10 @@ impl Store {
             } else {
                 self.push_delete(table, old.as_ref());
                 Effect::Put { table, row }.push(&mut self.effects);
+                self.track_row(table, old.as_ref(), true);
             }
 
+            self.track_row(table, row, false);
             self.queue_copy_change(table, Some(old.as_ref()), Some(row));
             self.track_edit(table);
         }
@@ -105,6 +108,7 @@ impl Store {
         self.guard_table(table)?;
 
         let has_separate_cell_key = self.has_separate_cell_key(table);
+        let is_journaled = self.is_recording && self.tracks_rows(table);
         let target = &mut self.tables[usize::from(table)];
         if target.is_pinned(id) {
             // A disk row cannot be overwritten. The full update first moves it to memory.
@@ -138,6 +142,7 @@ impl Store {
             || !rows.same_key(old, new)
             || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))
             || has_separate_cell_key
+            || is_journaled
             || !key_is_fixed;
         if needs_full_update {
             let tail = rows.rows.pages.row(id.0).tail.to_vec();
@@ -168,6 +173,7 @@ impl Store {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
             self.push_delete(table, old.as_ref());
             self.queue_copy_change(table, Some(old.as_ref()), None);
+            self.track_row(table, old.as_ref(), true);
             self.track_edit(table);
         }
 

@@ -40,75 +40,12 @@ message! {
     }
 }
 
-system_call! {
-    /// Claims the rows for an export's next file and returns the active claim. An existing claim stays active
-    /// until the position reaches its end.
-    ExportClaim("@ExportClaim") -> FileClaim {
-        export: String,
-        stream: String,
-        requested: FileClaim,
-    }
-}
-
-message! {
-    /// The range of stream rows in one Parquet file.
-    struct FileClaim {
-        /// The export's position.
-        from: i64,
-        /// The exclusive end offset.
-        to: i64,
-        /// The timestamp of the first row. It determines the file's directory, even after that row is
-        /// trimmed.
-        time_us: i64,
-    }
-}
-
-impl FileClaim {
-    /// Returns an empty claim at `position`.
-    pub fn at(position: i64) -> FileClaim {
-        FileClaim { from: position, to: position, time_us: 0 }
-    }
-
-    /// Returns whether the claim covers any rows.
-    pub fn is_open(&self) -> bool {
-        self.from < self.to
-    }
-
-    /// Returns the claim that is active after `requested` is submitted. A request may start past the current
-    /// position if the rows in between were trimmed.
-    pub fn after(self, requested: FileClaim) -> FileClaim {
-        if !self.is_open() && requested.is_open() && requested.from >= self.from { requested } else { self }
-    }
-}
-
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::system(commit), Procedure::system(list).read_only(), Procedure::system(claim)]
+    vec![Procedure::system(commit), Procedure::system(list).read_only()]
 }
 
 fn commit(tx: &mut Tx<'_>, call: ExportCommit) -> Result<(), Abort> {
     commit_position(tx, &call.export, &call.stream, call.next_offset)
-}
-
-/// Implements `ExportClaim`. The claim is stored in the table of export positions, under a name that no real
-/// export can have.
-fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
-    let ExportClaim { export, stream, requested } = call;
-    let name = format!("{export}/claim");
-    let from = tx.read().tollgate_exports().get(&export, &stream).map_or(0, |row| row.next_offset());
-    let last = tx.read().tollgate_exports().get(&name, &stream).map(|row| (row.next_offset(), row.at()));
-    let before = match last {
-        Some((to, time_us)) if to > from => FileClaim { from, to, time_us },
-        _ => FileClaim::at(from),
-    };
-
-    let after = before.clone().after(requested);
-    if after != before {
-        commit_position(tx, &export, &stream, after.from)?;
-        let row = TollgateExports { name: &name, stream: &stream, next_offset: after.to, at: after.time_us };
-        tx.tollgate_exports().upsert(row)?;
-    }
-
-    Ok(after)
 }
 
 /// Records that all rows before `next_offset` have been delivered. The position never decreases.

@@ -21,6 +21,7 @@ pub mod data_key;
 pub mod exports;
 pub mod groups;
 pub mod imports;
+pub mod lake;
 pub mod logs;
 pub mod producers;
 pub mod registry;
@@ -41,6 +42,7 @@ pub fn procedures() -> Vec<Procedure> {
         topics::procedures(),
         groups::procedures(),
         exports::procedures(),
+        lake::procedures(),
         imports::procedures(),
         registry::procedures(),
         accounts::procedures(),

@@ -18,7 +18,7 @@ use tollgate_cli_core::{
 pub(super) struct Import {
     /// Policy as PACK.POLICY, or a pack or policy name that identifies it
     policy: String,
-    /// CSV, gzip-compressed CSV or Parquet file, with its rows in any order
+    /// CSV, gzip-compressed CSV or Parquet file, or a Parquet directory, with its rows in any order
     #[arg(value_parser = options::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -36,8 +36,8 @@ use tollgate_rules::is_name;
 pub(super) struct Replay {
     #[command(flatten)]
     pub(super) local: LocalPack,
-    /// Read events from a CSV, `.gz` or Parquet file instead of a server; can be repeated, and a prefix
-    /// `POLICY=` selects the file's policy
+    /// Read events from a CSV, `.gz` or Parquet file or a Parquet directory instead of a server; can be
+    /// repeated, and a prefix `POLICY=` selects the file's policy
     #[arg(long, value_name = "FILE")]
     pub(super) events: Vec<String>,
     /// Policy to use if the pack has several

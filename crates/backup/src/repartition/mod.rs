@@ -171,7 +171,9 @@ impl Mover<'_> {
             cell::TABLE => Ok(()),
             "TOLLGATE_DELIVERIES" if !self.is_heir() => Ok(()),
             _ if self.catalog.is_replicated(id) => self.route(name, |_, _| 0),
-            "TOLLGATE_DECLARATIONS" | "TOLLGATE_IMPORT_CLOCKS" => self.copy_to_all(name),
+            "TOLLGATE_DECLARATIONS" | "TOLLGATE_IMPORT_CLOCKS" | "TOLLGATE_JOURNALED" => {
+                self.copy_to_all(name)
+            }
             "TOLLGATE_COUNTERS" => self.counters(table),
             "TOLLGATE_LAYOUTS" => self.each_row(name, |mover, _, _, row| {
                 let values = decode_row(table, row);
@@ -191,6 +193,7 @@ impl Mover<'_> {
             | "TOLLGATE_DELIVERIES"
             | "TOLLGATE_IMPORTS"
             | "TOLLGATE_IMPORT_OFFSETS"
+            | "TOLLGATE_LAKES"
             | "TOLLGATE_MODELS"
             | "TOLLGATE_MODEL_CHUNKS" => self.route(name, |_, _| 0),
             "TOLLGATE_GROUPS" => self.route(name, |_, row| {

@@ -11,6 +11,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap},
 };
 use tollgate_procedures::builtin::{
+    audit,
     exports::INHERITED_US,
     tables::{TollgateExportsRef, TollgateOffsetsRef},
 };
@@ -106,7 +107,7 @@ impl Mover<'_> {
                     export.next_offset(),
                     export.at(),
                 ),
-                // The rows of a claimed file are not exported yet, and a dropped stream has no rows.
+                // A dropped stream has no rows.
                 _ => {}
             }
 
@@ -138,7 +139,8 @@ impl Mover<'_> {
     fn stream(&mut self, id: TableId, readers: &mut Readers) -> Result<()> {
         let table = self.catalog.table(id);
         let sources = self.sources;
-        if !table.is_readable_stream() {
+        let is_audit_log = table.name == audit::STREAM;
+        if is_audit_log {
             // The audit log is in partition 0, and its hash chain includes the offsets.
             self.targets[0].reset_stream(id, sources[0].stream_bounds(id).0);
         } else if let Some(end @ 1..) = sources.iter().map(|store| store.stream_bounds(id).1).max() {
@@ -148,7 +150,7 @@ impl Mover<'_> {
         }
 
         // Every cell keeps the audit log.
-        let keeps_unkeyed = self.is_heir() || !table.is_readable_stream();
+        let keeps_unkeyed = self.is_heir() || is_audit_log;
         let mut rows: Vec<_> =
             sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()).collect();
         let firsts =

@@ -5,7 +5,7 @@ use super::layout::FilePath;
 use anyhow::{Context, Result};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, ErrorKind, Write},
+    io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
@@ -65,27 +65,6 @@ impl FileStore {
                 let file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary);
                 let file = file.with_context(|| format!("cannot write {}", path.display()))?;
                 Ok(Box::new(StagedFile { file, temporary, path }))
-            }
-        }
-    }
-
-    /// Returns the names of the files in a directory.
-    pub(super) fn names(&self, directory: &str) -> Result<Vec<String>> {
-        match self {
-            FileStore::Bucket(bucket) => {
-                let objects = bucket.list(directory)?.into_iter();
-                Ok(objects.map(|(path, _)| path[directory.len() + 1..].to_string()).collect())
-            }
-            FileStore::Directory { root, .. } => {
-                let path = root.join(directory);
-                let names = match fs::read_dir(&path) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-                    entries => entries.and_then(|entries| {
-                        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
-                    }),
-                };
-
-                names.with_context(|| format!("cannot list {}", path.display()))
             }
         }
     }

@@ -1,275 +1,331 @@
-//! The thread that exports streams to Parquet. It executes the steps of [`StreamProgress`], visiting the
-//! partitions round-robin and writing one file at a time.
+//! The thread that exports streams and the journal to Parquet. It claims, writes and confirms one
+//! [batch](tollgate_procedures::builtin::lake) at a time. After any failure, it starts over from the
+//! replicated state.
 
 use super::{
-    layout::{OFFSET_COLUMN, PARTITION_COLUMN, StreamFiles, TIME_COLUMN},
-    progress::{Step, StreamProgress, next_file},
+    files::{BatchFiles, Position},
+    progress::{Backlog, next_ranges},
     store::FileStore,
 };
 use crate::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::{
+    collections::BTreeMap,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
+use tollgate_analysis::{Progress, journal::History};
 use tollgate_config::export::ExportConfig;
-use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns};
-use tollgate_node::calls::stream_read::SliceRange;
-use tollgate_procedures::builtin::exports::{ExportClaim, ExportCommit, FileClaim};
-use tollgate_schema::{timestamp::MICROS_PER_DAY, value::Value};
-use tollgate_storage::StreamSlice;
+use tollgate_engine::call::PartitionId;
+use tollgate_node::{calls::stream_read::SliceRange, runtime::executors::READ_SNAPSHOT_TIMEOUT};
+use tollgate_procedures::{
+    Abort,
+    builtin::{
+        exports::ExportList,
+        lake::{Batch, Content, LakeClaim, LakeConfirm, LakeFollow, LakeStart, LakeState},
+    },
+};
+use tollgate_rules::runtime::journal::{Entry, Kind};
+use tollgate_schema::catalog::JOURNAL_STREAM;
+use tollgate_storage::{StreamSlice, tier::DiskError};
 use tollgate_sys::{clock, stop::StopSignal};
 
 /// Maximum polling interval, which bounds the delay before a full file is written.
 const POLL_INTERVAL_MS: u64 = 1_000;
 
-/// The worker for all stream partitions of one Parquet export.
+/// The size of the sample from which the size of a backlog is estimated.
+const SAMPLE_BYTES: usize = 16 << 10;
+const SLICE_BYTES: usize = 4 << 20;
+
+/// The worker for the streams and packs of one Parquet export.
 pub(crate) struct StreamExport {
     export: ExportConfig,
     caller: Caller,
-    partitions: Vec<PartitionFiles>,
+    start: LakeStart,
+    /// The statistics of each partition, by stream.
+    streams: BTreeMap<String, Vec<Arc<PartitionExportStats>>>,
 }
 
-/// The export state of one stream partition.
-struct PartitionFiles {
-    stats: Arc<PartitionExportStats>,
-    files: StreamFiles,
-    /// The state machine, or `None` if the partition's export has stopped permanently.
-    progress: Option<StreamProgress>,
+/// The data that is discarded after a failure. Reopening the store picks up corrected credentials.
+struct Session {
+    store: FileStore,
+    state: LakeState,
+    subjects: Vec<String>,
+    /// The first unexported offset by stream and partition, once the export has written a row there.
+    positions: BTreeMap<(String, PartitionId), u64>,
 }
 
 impl StreamExport {
     pub(crate) fn new(
         export: ExportConfig,
         caller: Caller,
+        start: LakeStart,
         stats: &[Arc<PartitionExportStats>],
     ) -> StreamExport {
-        let partition = |stats: &Arc<PartitionExportStats>| PartitionFiles {
-            stats: stats.clone(),
-            files: StreamFiles::new(&stats.stream_name, caller.node.cluster_id, stats.partition),
-            progress: Some(StreamProgress::new()),
-        };
-        StreamExport { partitions: stats.iter().map(partition).collect(), export, caller }
+        let mut streams = BTreeMap::<_, Vec<_>>::new();
+        for stats in stats {
+            streams.entry(stats.stream_name.clone()).or_default().push(stats.clone());
+        }
+        StreamExport { export, caller, start, streams }
     }
 
-    /// Runs the export until it is stopped. Unexported rows remain in the stream for the next leader.
-    pub(crate) fn run(mut self, stop: &Arc<StopSignal>) {
-        let mut store = None;
+    /// Runs the export until it is stopped. Unexported rows remain in the streams for the next leader.
+    pub(crate) fn run(self, stop: &Arc<StopSignal>) {
+        let mut session = None;
         let mut backoff = Backoff::default();
         while !stop.is_stopped() {
-            let mut has_written = false;
-            let mut has_failed = false;
-            for partition in self.partitions.iter_mut().take_while(|_| !stop.is_stopped()) {
-                match partition.advance(&self.export, &self.caller, &mut store, stop) {
-                    Ok(is_written) => has_written |= is_written,
-                    Err(_) if stop.is_stopped() => return,
-                    Err(error) => {
-                        partition.stats.record_error(&super::describe(&error));
-                        partition.progress = Some(StreamProgress::new());
-                        store = None;
-                        has_failed = true;
-                    }
+            let outcome = DiskError::catch(|| self.advance(&mut session, stop));
+            let wait_ms = match outcome.unwrap_or_else(|error| Err(error.into())) {
+                Ok(has_written) => {
+                    backoff.succeeded();
+                    if has_written { 0 } else { self.export.every_ms.min(POLL_INTERVAL_MS) }
                 }
-            }
-
-            if !has_failed {
-                backoff.succeeded();
-            }
-
-            let wait_ms = match (has_written, has_failed) {
-                (true, _) => 0,
-                (false, true) => backoff.failed(),
-                (false, false) => self.export.every_ms.min(POLL_INTERVAL_MS),
+                Err(_) if stop.is_stopped() => return,
+                Err(error) => {
+                    for stats in self.streams.values().flatten() {
+                        stats.record_error(&super::describe(&error));
+                    }
+                    backoff.failed()
+                }
             };
+
             stop.wait_until(clock::now() + Duration::from_millis(wait_ms));
         }
     }
-}
 
-impl PartitionFiles {
-    /// Executes steps until a file is confirmed or none is due. Returns whether a file was confirmed.
-    fn advance(
-        &mut self,
-        export: &ExportConfig,
-        caller: &Caller,
-        store: &mut Option<FileStore>,
-        stop: &Arc<StopSignal>,
-    ) -> Result<bool> {
-        let Some(mut progress) = self.progress.take() else { return Ok(false) };
-        let PartitionExportStats { partition, stream_name, .. } = &*self.stats;
-        let is_written = loop {
-            match progress.step().clone() {
-                Step::Claim(wanted) => {
-                    let call = ExportClaim {
-                        export: export.name.clone(),
-                        stream: stream_name.clone(),
-                        requested: wanted,
-                    };
-                    let active = caller.call(*partition, &call)?;
-                    self.record_position(active.from as u64);
-                    progress.on_claim(active);
-                }
-                Step::Poll(position) => {
-                    ensure_open(store, export, caller, stop)?;
-                    let slice = self.read(export, caller, position)?;
-                    self.stats.mark_running();
-
-                    let rows = slice.rows().map(|(offset, time_us, _)| (offset, time_us));
-                    match next_file(rows, slice.bounds().1, clock::wall_us(), export.every_us()) {
-                        Some(wanted) => progress.on_rows(self.extend(export, caller, wanted, &slice)?),
-                        None => break false,
-                    }
-                }
-                Step::CheckOverlap(claim) => {
-                    let path = self.files.path(&claim);
-                    let names = ensure_open(store, export, caller, stop)?.names(&path.directory)?;
-                    let other = names.iter().find(|name| !export.reset && self.files.overlaps(name, &claim));
-                    if let Some(other) = other {
-                        self.stats.mark_stopped(&format!(
-                            "existing file {}/{other} overlaps the offsets of {}, which can happen after \
-                             a restore or after renaming the export; move that file and all later ones \
-                             elsewhere and restart, or set `reset = true` to keep both",
-                            path.directory, path.name
-                        ));
-                        return Ok(false);
-                    }
-
-                    progress.on_success();
-                }
-                Step::Write(claim) => {
-                    self.write(export, caller, ensure_open(store, export, caller, stop)?, &claim)?;
-                    progress.on_success();
-                }
-                Step::Confirm(FileClaim { to, .. }) => {
-                    let export = export.name.clone();
-                    let stream = stream_name.clone();
-                    caller.call(*partition, &ExportCommit { export, stream, next_offset: to })?;
-                    self.stats.acknowledged.store(to as u64, Relaxed);
-                    progress.on_success();
-                    break true;
-                }
-            }
+    /// Writes the batches that are due, and returns whether there were any.
+    fn advance(&self, slot: &mut Option<Session>, stop: &Arc<StopSignal>) -> Result<bool> {
+        // A deployment can add policies, lists and entity tables.
+        let subjects = super::subjects(&self.export, &self.caller.node.router.registry());
+        let mut session = match slot.take().filter(|session| session.subjects == subjects) {
+            Some(session) => session,
+            None => self.open(subjects, stop)?,
         };
 
-        self.progress = Some(progress);
-        Ok(is_written)
-    }
-
-    /// Extends the claim for `first` to a full file. Rows on disk arrive in slices that are much smaller.
-    fn extend(
-        &self,
-        export: &ExportConfig,
-        caller: &Caller,
-        mut claim: FileClaim,
-        first: &StreamSlice,
-    ) -> Result<FileClaim> {
-        let day = claim.time_us.div_euclid(MICROS_PER_DAY);
-        let mut bytes = first.loaded_bytes();
-
-        while (1..export.file_bytes as usize).contains(&bytes) {
-            let slice = self.read(export, caller, claim.to as u64)?;
-            let rows = slice.rows().take_while(|(_, time_us, _)| time_us.div_euclid(MICROS_PER_DAY) == day);
-            let Some((last, ..)) = rows.last().filter(|_| slice.loaded_bytes() > 0) else { break };
-
-            claim.to = last as i64 + 1;
-            bytes += slice.loaded_bytes();
+        let last_batch = session.state.last_batch;
+        self.finish_batch(&mut session, stop)?;
+        if session.state.owes_restore {
+            let content = Content::Restore(session.state.undone.clone());
+            self.export_batch(&mut session, content, stop)?;
         }
 
-        Ok(claim)
-    }
-
-    /// Records the export position. If the position has jumped over rows that were trimmed before being
-    /// claimed, those rows are counted as lost, unless they predate the export's first file.
-    fn record_position(&self, position: u64) {
-        let known = self.stats.acknowledged.fetch_max(position, Relaxed);
-        if known > 0 && known < position && position <= self.stats.first.load(Relaxed) {
-            self.stats.record_lost(position - known, position);
+        // History takes turns with new rows, so that their backlog stays short.
+        let followed = session.state.subjects.values().filter(|subject| subject.is_followed());
+        if let Some(&partition) = followed.filter_map(|subject| subject.pending.first()).min() {
+            self.export_batch(&mut session, Content::History(partition), stop)?;
         }
+        if let Some(content) = self.poll(&session)? {
+            self.export_batch(&mut session, content, stop)?;
+        }
+
+        Ok(slot.insert(session).state.last_batch != last_batch)
     }
 
-    /// Reads up to one file's worth of rows, starting at offset `from`.
-    fn read(&self, export: &ExportConfig, caller: &Caller, from: u64) -> Result<StreamSlice> {
-        let PartitionExportStats { stream, partition, .. } = *self.stats;
-        let bytes = export.file_bytes as usize;
-        let slice = caller.rows(SliceRange { stream, partition, from, bytes })?.wait(caller)?;
+    fn open(&self, subjects: Vec<String>, stop: &Arc<StopSignal>) -> Result<Session> {
+        let node = &self.caller.node;
+        let export = self.export.name.clone();
+        let source = format!("{:016x}-{export}", node.cluster_id);
+        self.caller.call_all(&self.start)?;
+        let follow = LakeFollow { export, source, epoch: node.epoch, subjects };
+        let state = self.caller.call_all(&follow)?;
+
+        let mut positions = BTreeMap::new();
+        for partition in 0..node.executors.partitions() {
+            let all = self.caller.call(partition, &ExportList {})?.into_iter();
+            let own = all.filter(|position| position.export == follow.export);
+            positions.extend(own.map(|position| ((position.stream, partition), position.next_offset as u64)));
+        }
+
+        for stats in self.streams.values().flatten() {
+            let position = positions.get(&(stats.stream_name.clone(), stats.partition));
+            stats.acknowledged.fetch_max(position.copied().unwrap_or(0), Relaxed);
+        }
+
+        let cell = node.router.ring().cell().map(|cell| cell.name.as_str());
+        let store = FileStore::open(&self.export, "streams", cell, stop)?;
+        Ok(Session { store, state, subjects: follow.subjects, positions })
+    }
+
+    /// Returns the offsets of the next batch, if any stream is due.
+    fn poll(&self, session: &Session) -> Result<Option<Content>> {
+        let mut due = BTreeMap::new();
+        for (name, partitions) in &self.streams {
+            let mut backlogs = Vec::new();
+            for stats in partitions {
+                let position = session.positions.get(&(name.clone(), stats.partition)).copied();
+                let slice = self.read(stats, position.unwrap_or(0), SAMPLE_BYTES)?;
+                let (first, end) = slice.bounds();
+                let bytes: usize = slice.rows().map(|(_, _, row)| 8 + row.fixed.len() + row.tail.len()).sum();
+
+                // Rows that were trimmed before the export's first file do not count as lost.
+                let from = position.unwrap_or(first);
+                stats.acknowledged.fetch_max(from, Relaxed);
+                stats.mark_running();
+                backlogs.push(Backlog {
+                    offsets: from..end.max(from),
+                    first,
+                    oldest_us: slice.rows().next().map(|(_, time_us, _)| time_us),
+                    row_bytes: (bytes / slice.rows().len().max(1)) as u64,
+                });
+            }
+
+            let cutoff_us = clock::wall_us() - self.export.every_us();
+            due.extend(
+                next_ranges(&backlogs, cutoff_us, self.export.file_bytes).map(|it| (name.clone(), it)),
+            );
+        }
+
+        Ok((!due.is_empty()).then_some(Content::Streams(due)))
+    }
+
+    fn export_batch(&self, session: &mut Session, content: Content, stop: &StopSignal) -> Result<()> {
+        let export = self.export.name.clone();
+        let claim = LakeClaim { export, last_batch: session.state.last_batch, content };
+        session.state = self.caller.call(0, &claim)?;
+
+        let is_granted = session.state.open.as_ref().is_some_and(|batch| batch.content == claim.content);
+        ensure!(is_granted, "another leader has advanced the export");
+        self.finish_batch(session, stop)
+    }
+
+    /// Writes and confirms the open batch, if there is one.
+    fn finish_batch(&self, session: &mut Session, stop: &StopSignal) -> Result<()> {
+        let Some(batch) = session.state.open.take() else { return Ok(()) };
+        let registry = self.caller.node.router.registry();
+        let mut files = BatchFiles::new(&session.store, &batch, &self.caller, &registry);
+
+        // The statistics of each partition, with its number of written rows and its range.
+        let mut written = Vec::new();
+        match &batch.content {
+            Content::Restore(undone) => files.write_restore(undone)?,
+            Content::History(partition) => self.write_history(&mut files, &batch, *partition, stop)?,
+            Content::Streams(streams) => {
+                for (name, ranges) in streams {
+                    let Some(partitions) = self.streams.get(name) else { continue };
+                    for (stats, &range) in partitions.iter().zip(ranges).filter(|(_, (from, to))| from < to) {
+                        written.push((stats, self.write_rows(&mut files, &batch, stats, range)?, range));
+                    }
+                }
+            }
+        }
+
+        let paths = files.publish()?;
+        let confirm = LakeConfirm { export: self.export.name.clone(), batch: batch.id };
+        let last_batch = session.state.last_batch;
+        session.state = self.caller.call_all(&confirm)?;
+        ensure!(session.state.last_batch == last_batch, "another leader has advanced the export");
+
+        let subjects = batch.subjects.keys().filter_map(|name| registry.catalog().find(name));
+        if paths.iter().any(|(dataset, _)| !self.streams.contains_key(&dataset.to_uppercase())) {
+            subjects.for_each(|table| self.caller.audit_read(table));
+        }
+
+        for (dataset, path) in paths {
+            let stream = self.streams.get(&dataset.to_uppercase());
+            if let Some(partitions) = stream.or(self.streams.get(JOURNAL_STREAM)) {
+                partitions[0].record_file(&path.to_string(), 0);
+            }
+        }
+
+        for (stats, rows, (from, to)) in written {
+            session.positions.insert((stats.stream_name.clone(), stats.partition), to);
+            stats.record_delivered(rows);
+            if rows < to - from {
+                stats.record_lost(to - from - rows, to);
+            }
+            stats.acknowledged.store(to, Relaxed);
+        }
+
+        Ok(())
+    }
+
+    fn read(&self, stats: &PartitionExportStats, from: u64, bytes: usize) -> Result<StreamSlice> {
+        let PartitionExportStats { stream, partition, .. } = *stats;
+        let slice = self.caller.rows(SliceRange { stream, partition, from, bytes })?.wait(&self.caller)?;
 
         let (first, end) = slice.bounds();
-        self.stats.first.store(first, Relaxed);
-        self.stats.end.store(end, Relaxed);
-        if from == 0 {
-            self.stats.acknowledged.fetch_max(first, Relaxed);
-        }
-
+        stats.first.store(first, Relaxed);
+        stats.end.store(end, Relaxed);
         Ok(slice)
     }
 
-    /// Writes the claimed rows that have not been trimmed from the stream.
-    fn write(
+    /// Writes the claimed rows that have not been trimmed, and returns their number.
+    fn write_rows(
         &self,
-        export: &ExportConfig,
-        caller: &Caller,
-        store: &FileStore,
-        claim: &FileClaim,
-    ) -> Result<()> {
-        let registry = caller.node.router.registry();
-        let columns = StoredColumns::new(registry.catalog().table(self.stats.stream));
-        let fields = columns.fields().chain([
-            Field::new(PARTITION_COLUMN, FieldType::Integer),
-            Field::new(OFFSET_COLUMN, FieldType::BigInt),
-            Field::new(TIME_COLUMN, FieldType::Timestamp),
-        ]);
-
-        let path = self.files.path(claim);
-        let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, store.create(&path)?)?;
-
-        let mut next = claim.from as u64;
-        let to = claim.to as u64;
-        let mut rows = 0;
+        files: &mut BatchFiles<'_>,
+        batch: &Batch,
+        stats: &PartitionExportStats,
+        (mut next, to): (u64, u64),
+    ) -> Result<u64> {
+        let partition = stats.partition;
+        let stream = files.catalog().table(stats.stream);
+        let mut count = 0;
         while next < to {
-            let slice = self.read(export, caller, next)?;
+            let slice = self.read(stats, next, SLICE_BYTES)?;
             let (first, end) = slice.bounds();
-            anyhow::ensure!(
-                to <= end,
-                "the claim ends at offset {to}, beyond the committed end offset {end}"
-            );
-            next = next.max(first);
+            ensure!(to <= end, "the claim ends at offset {to}, beyond the committed end offset {end}");
+            ensure!(slice.has_layout(&stream.layout), "{} has gained columns", stream.name);
 
-            for (offset, time_us, row) in slice.rows().take_while(|(offset, ..)| *offset < to) {
-                let partition = Value::Integer(self.stats.partition.into());
-                let metadata = [partition, Value::BigInt(offset as i64), Value::Timestamp(time_us)];
-                writer.push_stored(&columns, row, &metadata)?;
-                next = offset + 1;
-                rows += 1;
+            let rows = || slice.rows().take_while(|(offset, ..)| *offset < to);
+            let length = rows().count() as u64;
+            next = next.max(first) + length;
+            count += length;
+            if stream.name != JOURNAL_STREAM {
+                files.push_rows(stream, partition, rows())?;
+                continue;
+            }
+
+            for (offset, time_us, row) in rows() {
+                let entry = Entry::read(stream, row);
+                let is_wanted = match batch.subjects.get(&entry.subject) {
+                    Some(_) if entry.kind == Kind::Erasure => true,
+                    Some(subject) => !(subject.from_us..subject.to_us).contains(&time_us),
+                    None => self.streams.contains_key(&entry.subject),
+                };
+                if is_wanted && !files.push_entry(entry, Position { partition, offset, time_us })? {
+                    count -= 1;
+                }
             }
         }
 
-        let is_new = match rows {
-            0 => !store.names(&path.directory)?.contains(&path.name),
-            _ => writer.finish()?.publish()?,
+        Ok(count)
+    }
+
+    fn write_history(
+        &self,
+        files: &mut BatchFiles<'_>,
+        batch: &Batch,
+        partition: PartitionId,
+        stop: &StopSignal,
+    ) -> Result<()> {
+        let snapshot = self.caller.node.executors.freeze_one(partition, READ_SNAPSHOT_TIMEOUT)?;
+        let history = History::new(&snapshot.rows, partition, clock::wall_us());
+        let registry = self.caller.node.router.registry();
+        let mut offset = 0;
+        let mut sink = |entry, time_us| {
+            offset += 1;
+            let pushed = files.push_entry(entry, Position { partition, offset, time_us });
+            pushed.map(drop).map_err(|error| Abort::user(super::describe(&error)))
         };
-        let lost = (claim.to - claim.from) as u64 - rows;
-        if is_new && lost > 0 {
-            self.stats.record_lost(lost, to);
-        }
-        if rows > 0 {
-            self.stats.record_file(&path.to_string(), rows);
+
+        for (name, subject) in &batch.subjects {
+            if subject.is_followed() && subject.pending.contains(&partition) {
+                let times = subject.from_us..subject.to_us;
+                history.read(name, &times, registry.policies(), &mut Stoppable(stop), &mut sink)?;
+            }
         }
 
         Ok(())
     }
 }
 
-/// Returns the store, opening it if necessary. It is reopened after an error to pick up corrected credentials
-/// or directories.
-fn ensure_open<'a>(
-    store: &'a mut Option<FileStore>,
-    export: &ExportConfig,
-    caller: &Caller,
-    stop: &Arc<StopSignal>,
-) -> Result<&'a FileStore> {
-    let cell = caller.node.router.ring().cell().map(|cell| cell.name.as_str());
-    match store {
-        Some(store) => Ok(store),
-        None => Ok(store.insert(FileStore::open(export, "streams", cell, stop)?)),
+/// A progress observer that cancels the work when the export is stopped.
+struct Stoppable<'s>(&'s StopSignal);
+
+impl Progress for Stoppable<'_> {
+    fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+    fn advance(&mut self, _: u64) -> Result<(), Abort> {
+        if self.0.is_stopped() { Err(Abort::user("the export is stopping")) } else { Ok(()) }
     }
 }

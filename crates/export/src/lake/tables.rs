@@ -2,11 +2,7 @@
 //! in time. Each table is a single file, so it appears atomically. Partition 0 stores the last exported
 //! period. Changes between exports are not tracked.
 
-use super::{
-    layout::{self, TIME_COLUMN},
-    progress::next_table_export,
-    store::FileStore,
-};
+use super::{layout, progress::next_table_export, store::FileStore};
 use crate::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
 use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
@@ -16,7 +12,7 @@ use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns};
 use tollgate_node::runtime::executors::READ_SNAPSHOT_TIMEOUT;
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList};
-use tollgate_schema::value::Value;
+use tollgate_schema::{lake, value::Value};
 use tollgate_storage::tier::DiskError;
 use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
 
@@ -133,7 +129,7 @@ fn write(
     let catalog = snapshot.views[0].rows.catalog();
     let id = catalog.find(table).with_context(|| format!("unknown table {table}"))?;
     let columns = StoredColumns::new(catalog.table(id));
-    let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
+    let fields = columns.fields().chain([Field::new(lake::TIME, FieldType::Timestamp)]);
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
 
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };

@@ -109,7 +109,7 @@ pub(super) const TOKEN_KEY: &str = "token key";
 impl DataSettings {
     pub fn new(config: &Config, registry: &Registry, token_key: Option<&WrappingKey>) -> DataSettings {
         let exports = config.export.iter().map(|export| {
-            let tables = export.is_lake().then_some((&export.tables, export.tables_every_ms));
+            let tables = export.is_lake().then_some((&export.packs, &export.tables, export.tables_every_ms));
             (
                 &export.name,
                 &export.streams,

@@ -77,7 +77,7 @@ impl MemberIdentity {
     }
 }
 
-/// Marks a directory that `tollgate restore` created.
+/// Marks a directory that `tollgate restore` created, and contains that time in microseconds.
 pub const RESTORED: &str = "restored";
 pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a backup and does not serve in a cluster until you run \
      `tollgate cluster init`. Run it on exactly one node, and start the others with empty data directories";
@@ -137,6 +137,16 @@ pub(crate) fn superseded_error(directory: &Path, epoch: &str) -> anyhow::Error {
 /// Returns the creation time of the database in milliseconds, and the epoch that it was restored from.
 pub(crate) fn origin(directory: &Path) -> Result<(i64, u64)> {
     read_identity(directory).map(|identity| (identity.cluster_start_ms, identity.epoch))
+}
+
+/// Returns the time at which the directory was restored, or 0, and the current cluster epoch.
+pub fn restore_marks(directory: &Path) -> Result<(i64, u64)> {
+    let path = directory.join(RESTORED);
+    let read = || anyhow::Ok(fs::read_to_string(&path)?.parse()?);
+    let restored_us = if path.exists() { read().with_context(|| path.display().to_string())? } else { 0 };
+
+    let epoch = read_identity(directory)?.epoch;
+    Ok((restored_us, MemberIdentity::read(directory)?.map_or(epoch, |member| member.epoch)))
 }
 
 /// Returns the `identity.toml` to store in a backup, which includes the current epoch.

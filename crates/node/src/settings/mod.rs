@@ -6,6 +6,7 @@ pub mod replicated;
 
 use tollgate_config::Config;
 use tollgate_engine::expiry::{ExportRetention, Retention};
+use tollgate_schema::catalog::JOURNAL_STREAM;
 
 const HOUR_US: i64 = 3_600_000_000;
 
@@ -14,7 +15,9 @@ pub fn retention(config: &Config) -> Retention {
     let limit = |rows: u64| if rows == 0 { u64::MAX } else { rows };
     let mut exports = Vec::new();
     for export in &config.export {
-        exports.extend(export.streams.iter().map(|stream| ExportRetention {
+        let journal = (!export.packs.is_empty() || !export.tables.is_empty()).then_some(JOURNAL_STREAM);
+        let streams = export.streams.iter().map(String::as_str).chain(journal);
+        exports.extend(streams.map(|stream| ExportRetention {
             export: export.name.clone(),
             stream: stream.to_uppercase(),
             backlog_rows_max: limit(export.backlog_rows_max),

@@ -36,6 +36,7 @@ pub struct UserRoles {
 struct ExportContent {
     is_lake: bool,
     streams: Vec<String>,
+    packs: Vec<String>,
     tables: Vec<String>,
     mode: Option<ExportMode>,
     format: Option<ExportFormat>,
@@ -46,22 +47,33 @@ struct ExportContent {
 
 impl ExportContent {
     fn from_config(export: &ExportConfig) -> ExportContent {
-        let ExportConfig { streams, tables, mode, format, topic_prefix, topics, tables_every_ms, .. } =
-            export.clone();
+        let ExportConfig {
+            streams, packs, tables, mode, format, topic_prefix, topics, tables_every_ms, ..
+        } = export.clone();
         let is_lake = export.is_lake();
-        ExportContent { is_lake, streams, tables, mode, format, topic_prefix, topics, tables_every_ms }
+        ExportContent { is_lake, streams, packs, tables, mode, format, topic_prefix, topics, tables_every_ms }
     }
 
     /// Combines these settings with the destination in `local`. Returns `None` if one is a Kafka export and
     /// the other a Parquet export.
     fn with_destination(self, local: &ExportConfig) -> Option<ExportConfig> {
-        let ExportContent { is_lake, streams, tables, mode, format, topic_prefix, topics, tables_every_ms } =
-            self;
+        let ExportContent {
+            is_lake,
+            streams,
+            packs,
+            tables,
+            mode,
+            format,
+            topic_prefix,
+            topics,
+            tables_every_ms,
+        } = self;
         if is_lake != local.is_lake() {
             return None;
         }
         Some(ExportConfig {
             streams,
+            packs,
             tables,
             mode,
             format,

@@ -73,6 +73,25 @@ pub fn values(
     Ok((values, at_us))
 }
 
+/// Checks the values of an event that was prepared earlier, and returns its time. A column that was added
+/// since then is NULL, and gets its default if it must have a value.
+pub fn check_prepared(table: &EventTable, values: &mut [Value]) -> Result<i64, ParameterError> {
+    let Value::Timestamp(at_us) = values[table.time] else {
+        return Err(ParameterError::value(&table.names[table.time], table.time, "the event time is missing"));
+    };
+
+    for (position, value) in values.iter_mut().enumerate().take(table.parameters.len()) {
+        if value.is_null() {
+            *value = event_parameters::default_of(table, position, at_us)?;
+        } else if table.tokens.contains(&position) && !matches!(value, Value::Varchar(text) if is_token(text))
+        {
+            return Err(ParameterError::value(&table.names[position], position, "must be a token"));
+        }
+    }
+
+    event_parameters::finish_values(table, values, at_us)
+}
+
 /// Converts the values of the fields to those of the parameters.
 fn prepared(
     table: &EventTable,

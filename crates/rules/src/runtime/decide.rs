@@ -9,7 +9,7 @@ use super::{
     control_group, decision_ids,
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
-    late_events,
+    journal, late_events,
     output_rows::{self, OtherColumns},
     side_effects,
     stored_decision::{DecisionExtras, IdentifiedDecision, ShadowEvaluation, StoredDecision},
@@ -480,6 +480,12 @@ fn persist(
     let later_decisions = late_events::later_decisions(policy, partitions, home, decision)?;
 
     output_rows::insert_event(&policy.event, partitions.store_mut(home), now_us, decided, columns, scratch)?;
+    if partitions.store(home).is_journaled(&policy.event.table_name) {
+        // A label stores an unflagged decision under the ID that it derives from the row.
+        let is_derived = policy.event.result_columns.is_some() && *id == DecisionId::default();
+        let id = if is_derived { unflagged::derived_id(policy, decision) } else { *id };
+        journal::record_decision(policy, partitions.store_mut(home), &id, decision)?;
+    }
     if let Some((stream, column_sources)) = &policy.outputs.publish {
         output_rows::insert_row(&mut partitions.at(home), *stream, column_sources, decided, scratch)?;
     }

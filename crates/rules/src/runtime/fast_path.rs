@@ -85,6 +85,10 @@ impl FastPath {
         refusal: Option<&'static str>,
     ) -> Result<Option<PolicyDecision<'_>>, Abort> {
         let policy = &self.policy;
+        if tx.store().is_journaled(&policy.event.table_name) {
+            return Ok(None);
+        }
+
         let now_us = AnyTx::Single(tx).decision_time_us();
         let mut event = Values::new();
         let Some(at_us) = self.read(row, now_us, &mut event) else { return Ok(None) };

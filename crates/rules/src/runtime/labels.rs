@@ -3,7 +3,7 @@
 //! row, where rules can read it. A label can state when it became known; see [`label_times`].
 
 use super::{
-    decision_ids,
+    decision_ids, journal,
     label_times::{self, Horizon},
     ledgers, orphans, retention,
     stored_decision::{IdentifiedDecision, LabelRecord, StoredDecision},
@@ -457,6 +457,9 @@ fn label_event(
             label.into(),
         ];
         dynamic::upsert(partitions.store_mut(home), policy.sources.records.labels, &row, &[], at)?;
+
+        let log = [LabelRecord::new(column_name, label, at)];
+        journal::record_label(policy, partitions.store_mut(home), (&known.id, &known.decision), &log, at)?;
     }
 
     // A label that arrives out of order may already have been withdrawn.
@@ -534,6 +537,7 @@ pub fn log_label(
 
     horizon.include(decision.at_us, &record);
     log.push(record);
+    journal::record_label(policy, partitions.store_mut(home), (id, decision), log, now_us)?;
 
     // Labels can arrive out of order, so the new record is not necessarily the latest.
     let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);

@@ -2,8 +2,11 @@
 //! system table and can change without a deployment. Deploying a pack creates any missing lists that it
 //! declares.
 
-use super::backlog::has_started;
-use super::system_tables::{IndexKey, Partitions};
+use super::{
+    backlog::has_started,
+    journal,
+    system_tables::{IndexKey, Partitions},
+};
 use crate::{
     formats::tokens::TokenKey,
     model::{DecisionId, LIST_MARKER, ListUse, Policies, TOKEN_PREFIX, hex, parse_id},
@@ -78,6 +81,7 @@ fn put_entry(tx: &mut Tx<'_>, row: TollgateLists<'_>) -> Result<(), Abort> {
     let TollgateLists { list, entry, at, until, author, .. } = row;
     archive_entry(tx, list, entry, false)?;
     tx.tollgate_lists().upsert(row)?;
+    journal::record_list(tx.store_mut(), (list, entry), Some(until), at)?;
 
     if let Some(until_us) = until {
         let ended_at = until_us.max(at);
@@ -307,7 +311,10 @@ fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange)
     // The marker records that the list exists, so callers can neither remove nor overwrite it.
     let mut removed = 0;
     for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
-        removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
+        if tx.tollgate_lists().delete(&list, entry)? {
+            journal::record_list(tx.store_mut(), (&list, entry), None, now_us)?;
+            removed += 1;
+        }
     }
 
     for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {

@@ -18,6 +18,7 @@ mod fast_path;
 pub mod guards;
 pub mod holders;
 pub mod inputs;
+pub mod journal;
 pub mod label_times;
 mod labeled_rows;
 pub mod labels;

@@ -35,12 +35,15 @@ pub fn record_edits(store: &mut Store, now_us: i64) -> Result<(), Abort> {
         }
     }
 
-    Ok(())
+    super::journal::record_rows(store, now_us)
 }
 
 /// Records the event tables that the change from the catalog `before` has recreated or given another
 /// TTL column.
 pub fn record_schema_change(store: &mut Store, before: &Catalog, now_us: i64) -> Result<(), Abort> {
+    // Migrating rows does not change them, and their layout may be outdated by now.
+    store.take_row_writes();
+
     let ttl_column = |table: &TableDef| Some(table.columns[table.ttl.as_ref()?.column].name.clone());
     let after = store.catalog().clone();
     for table in &after.tables {

@@ -33,7 +33,7 @@ pub(super) struct Scaffold {
     /// Directory to create; its name becomes the pack name
     #[arg(value_name = "DIR", value_parser = options::path())]
     directory: PathBuf,
-    /// Past events: a CSV file (optionally gzipped), or a Parquet file
+    /// Past events: a CSV file (optionally gzipped), or a Parquet file or directory
     #[arg(long, value_name = "FILE", value_parser = options::path())]
     from: PathBuf,
     /// Column with a unique event ID, or `none`
@@ -179,7 +179,11 @@ impl Scaffold {
             tollgate_rules::is_name(&name),
             "invalid pack name {name:?}; start with a letter, and use only letters, digits, - and _"
         );
-        ensure!(self.from.is_file(), "{} is not a file; specify a CSV or Parquet file", self.from.display());
+        ensure!(
+            self.from.is_file() || self.from.is_dir(),
+            "{} is not a file; specify a CSV or Parquet file",
+            self.from.display()
+        );
 
         let format = self.csv.format();
         let header = DataFile::open(&self.from, &format)?;
