@@ -16,7 +16,7 @@ fn probed_table(text: &str) -> Option<&str> {
 }
 
 impl Session {
-    /// Observes a statement that is being prepared, and fails if Spark is about to empty a table that rules read.
+    /// Observes each prepared statement, and fails if Spark is about to empty a table that rules read.
     pub(super) fn check_overwrite(&mut self, text: &str) -> Result<()> {
         let probed = std::mem::replace(&mut self.probed_table, probed_table(text).map(str::to_string));
         let emptied = text.strip_prefix("TRUNCATE TABLE ONLY ").or_else(|| text.strip_prefix("DROP TABLE "));
