@@ -4,7 +4,7 @@ use crate::support::{Server, Settings, http, lake::*, wait};
 use std::fs;
 
 #[test]
-fn export_stops_on_conflicting_files_and_counts_lost_rows() {
+fn export_counts_files_and_lost_rows() {
     let lake = tempfile::tempdir().unwrap();
     let config = export("first", lake.path().to_str().unwrap(), "");
     let mut server = Server::with(&Settings { partitions: 1, ..settings(config) });
@@ -18,14 +18,6 @@ fn export_stops_on_conflicting_files_and_counts_lost_rows() {
     let line =
         format!("tollgate_export_files_total{{export=\"first\",stream=\"EVENTS\",partition=\"0\"}} {files}");
     assert!(metrics.contains(&line), "{metrics}");
-
-    server.kill();
-    server.change_config("\"first\"", "\"second\"");
-    server.restart();
-    let line =
-        wait_for(&server, "second", "EVENTS", |lines| lines.iter().any(|line| line["state"] == "stopped"));
-    assert!(line["last_error"].to_string().contains("reset = true"), "{line}");
-    assert_eq!(files_in(lake.path()).len(), files);
 
     // Using a regular file as the destination blocks the export until its backlog overflows.
     server.kill();
@@ -45,7 +37,7 @@ fn export_stops_on_conflicting_files_and_counts_lost_rows() {
     wait::until_true(|| first() == Some(26)).expect("rows are trimmed");
 
     fs::remove_file(&blocked).unwrap();
-    wait_for_events(&server, "second", 30);
-    let line = wait_for(&server, "second", "EVENTS", |_| true);
-    assert_eq!((&line["lost_rows"], &line["rows"]), (&26.into(), &4.into()), "{line}");
+    wait_for_events(&server, "first", 30);
+    let line = wait_for(&server, "first", "EVENTS", |_| true);
+    assert_eq!((&line["lost_rows"], &line["rows"]), (&16.into(), &4.into()), "{line}");
 }

@@ -259,9 +259,8 @@ fn history_and_unflagged_decisions_are_exported_once() {
         let features: Json = serde_json::from_str(&row[0]["tollgate_features"].to_string()).unwrap();
         assert_eq!(features["spent"], 74 + 33 + 2 + 6);
 
-        if !is_flagged_only {
-            continue;
-        }
+        assert_eq!(shop.check_training_set(&server), 60);
+
         shop.run(&server, "rules erase shop seller shop1 --keep-files");
         wait::until_true(|| shop.rows("tollgate_erasures").iter().any(|row| !row["key_hash"].is_null()));
         let erased = shop.rows("tollgate_erasures").into_iter().filter(|row| row["key_hash"].is_null());

@@ -50,7 +50,8 @@ use tollgate_sys::{clock, stop::StopSignal};
 pub struct Load {
     /// Name of the destination table
     table: String,
-    /// Input file: CSV, gzip-compressed CSV (`.gz`), Parquet (`.parquet` or a directory), or `-` for standard input
+    /// Input file: CSV, gzip-compressed CSV (`.gz`), Parquet (`.parquet` or a directory), or `-` for
+    /// standard input
     #[arg(value_parser = options::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Exports packs, streams and tables as Parquet files to a directory or bucket (docs/guides/parquet-export.md).
+//! Exports packs, streams and tables as Parquet files (docs/guides/parquet-export.md).
 //!
 //! - `progress`: the schedule of files.
 //! - `layout` and `files`: their names and columns.
