@@ -143,6 +143,22 @@ tollgate() {
 }
 
 #[test]
+#[ignore = "runs a Spark job with Delta Lake"]
+fn mining_guide_prints_the_documented_output() {
+    // The page has no network, so installed jars take the place of `--packages`.
+    let setup = format!(
+        r#"spark-submit() {{
+            export SPARK_LOCAL_IP=127.0.0.1 SPARK_LOCAL_HOSTNAME=localhost PATH="{}/bin:$PATH"
+            test "$1" = --packages && command spark-submit --driver-class-path '{}/*' "${{@:3}}"
+        }}
+        "#,
+        tools::installed("spark").display(),
+        tools::installed("spark-jars").display()
+    );
+    run_page("docs/guides/mining.md", &setup, tempfile::tempdir().unwrap().path());
+}
+
+#[test]
 fn book_builds_without_warnings() {
     let installed = tools::directory().join("mdbook/environment/bin/mdbook");
     let mut mdbook = Command::new(if installed.exists() { installed } else { "mdbook".into() });

@@ -50,7 +50,8 @@ fn delta_tables_follow_labels_erasures_restores_and_schema_changes() {
     let lake = directory.path().join("lake");
     let dynamic_sections =
         format!("[[export]]\nname = 'lake'\nto = '{}'\npacks = ['shop']\nevery_ms = 200\n", lake.display());
-    let server = Server::with(&Settings { dynamic_sections, ..Settings::default() });
+    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/tests/spark/shop").into()];
+    let server = Server::with(&Settings { dynamic_sections, packs, ..Settings::default() });
 
     let mut job = script("merge_lake.py", directory.path());
     programs::run(job.env("LAKE", &lake).env("TOLLGATE_URL", format!("http://{}", server.http)));

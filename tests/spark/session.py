@@ -10,6 +10,14 @@ LOCAL_CLUSTER = "local-cluster[2,1,1024]"
 # The optimizing compiler and the concurrent collector do not pay off in short runs.
 JVM_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
+DELTA = {
+    "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
+    "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
+    # By default, every read of a table's log takes 50 tasks, and every VACUUM 10,000.
+    "spark.databricks.delta.snapshotPartitions": "1",
+    "spark.sql.sources.parallelPartitionDiscovery.parallelism": "2",
+}
+
 
 def start(master: str = LOCAL_CLUSTER, settings: dict[str, str] | None = None) -> SparkSession:
     """Returns a session with Delta Lake and PostgreSQL's JDBC driver on its class path."""
