@@ -5,7 +5,7 @@ use super::dataset::Dataset;
 use crate::output::{counted, print_warning};
 use anyhow::{Context, Result};
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::Once,
 };
@@ -40,12 +40,12 @@ pub(super) struct Lake {
     positions: [usize; 3],
     event: Option<usize>,
     origin: Option<usize>,
-    restores: HashMap<String, Restore>,
-    erased_events: HashSet<String>,
+    restores: BTreeMap<String, Restore>,
+    erased_events: BTreeSet<String>,
     /// The time of the last erasure, by column and key hash.
-    erased_keys: BTreeMap<usize, HashMap<String, i64>>,
+    erased_keys: BTreeMap<usize, BTreeMap<String, i64>>,
     /// The labels by event, or `None` if the rows are not decisions.
-    labels: Option<HashMap<String, Label>>,
+    labels: Option<BTreeMap<String, Label>>,
 }
 
 fn number(value: &Value) -> i64 {
@@ -136,8 +136,8 @@ impl Lake {
         })
     }
 
-    fn read_labels(&self, root: &Path) -> Result<HashMap<String, Label>> {
-        let mut labels = HashMap::<String, Label>::new();
+    fn read_labels(&self, root: &Path) -> Result<BTreeMap<String, Label>> {
+        let mut labels = BTreeMap::<String, Label>::new();
         let mut replaced = 0_u64;
         let names = [SOURCE, BATCH, TIME, OFFSET, EVENT, "kind", "is_latest", "value", "known_at"];
         visit(

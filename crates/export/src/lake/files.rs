@@ -6,7 +6,7 @@ use super::{
 };
 use crate::calls::Caller;
 use anyhow::Result;
-use std::collections::{BTreeMap, HashMap, btree_map};
+use std::collections::{BTreeMap, btree_map};
 use tollgate_analysis::journal::{History, features};
 use tollgate_backup::object_storage::NewFile;
 use tollgate_engine::call::PartitionId;
@@ -16,7 +16,7 @@ use tollgate_procedures::builtin::lake::{Batch, LIST_PREFIX, Undone};
 use tollgate_registry::Registry;
 use tollgate_rules::{
     Policy,
-    model::{EventTable, OutputField, Ruleset},
+    model::{EventTable, OutputField},
     runtime::{
         journal::{Entry, Kind},
         stored_decision::StoredDecision,
@@ -98,9 +98,9 @@ pub(super) struct BatchFiles<'s> {
     registry: &'s Registry,
     files: BTreeMap<String, Writer<'s>>,
     /// The columns of each event table's file.
-    event_fields: HashMap<String, Vec<Field>>,
+    event_fields: BTreeMap<String, Vec<Field>>,
     /// The versions of packs that are no longer active.
-    former: HashMap<(String, Ruleset), Vec<Policy>>,
+    former: BTreeMap<(String, i64), Vec<Policy>>,
 }
 
 impl<'s> BatchFiles<'s> {
@@ -116,8 +116,8 @@ impl<'s> BatchFiles<'s> {
             caller,
             registry,
             files: BTreeMap::new(),
-            event_fields: HashMap::new(),
-            former: HashMap::new(),
+            event_fields: BTreeMap::new(),
+            former: BTreeMap::new(),
         }
     }
 
@@ -257,7 +257,7 @@ impl<'s> BatchFiles<'s> {
             return Ok(features(policy, decision));
         }
 
-        let version = (decision.pack.to_string(), decision.ruleset);
+        let version = (decision.pack.to_string(), decision.ruleset.0);
         if !self.former.contains_key(&version) {
             let first = self.caller.node.executors.freeze_one(0, READ_SNAPSHOT_TIMEOUT)?;
             let policies = History::new(&first.rows, 0, 0).policies(&decision.pack, decision.ruleset);
