@@ -173,7 +173,8 @@ class _Directory:
 
     def __init__(self, spark: SparkSession, path: str) -> None:
         self.spark = spark
-        self._apache: Any = spark.sparkContext._jvm.org.apache  # type: ignore[union-attr]
+        jvm: Any = spark._jvm
+        self._apache = jvm.org.apache
         self._configuration = spark._jsparkSession.sessionState().newHadoopConf()
 
         root = self._apache.hadoop.fs.Path(path)
