@@ -22,7 +22,6 @@ DELTA = {
 def start(master: str = LOCAL_CLUSTER, settings: dict[str, str] | None = None) -> SparkSession:
     """Returns a session with Delta Lake and PostgreSQL's JDBC driver on its class path."""
     os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
-    os.environ["SPARK_WORKER_DIR"] = os.path.abspath("spark-work")
     os.environ.setdefault("SPARK_SCALA_VERSION", "2.13")
     jars = os.environ["SPARK_JARS"] + "/*"
 
