@@ -231,6 +231,7 @@ mod tests {
             "cluster init",
             "rules new",
             "rules check",
+            "rules task",
             "rules test",
             "log",
             "restore",

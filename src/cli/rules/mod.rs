@@ -31,7 +31,11 @@ use std::{
 use tollgate_cli_core::task;
 use tollgate_node::settings::packs;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
-use tollgate_rules::{Diagnostic, compile::{batch_plan::BatchPlan, costs}, deploy::cells};
+use tollgate_rules::{
+    Diagnostic,
+    compile::{batch_plan::BatchPlan, costs},
+    deploy::cells,
+};
 use tollgate_schema::catalog::PackDef;
 
 /// Check, test, deploy and operate rule packs
@@ -71,6 +75,7 @@ enum Command {
     /// Run one task of the Python package's `tollgate.spark` on standard input
     #[command(hide = true)]
     Task {
+        /// Directory of the pack
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
