@@ -42,10 +42,7 @@ fn rollback_never_appears_to_undo_committed_write() {
         &[
             ("INSERT INTO notes (id) VALUES (NULL)", "E 23502…; Z I"),
             ("BEGIN", "C BEGIN; Z T"),
-            (
-                "DELETE FROM notes",
-                "E 25006: cannot write inside…nothing was written…autocommit…; Z E",
-            ),
+            ("DELETE FROM notes", "E 25006: cannot write inside…nothing was written…autocommit…; Z E"),
             (count, "E 25P02…; Z E"),
             ("COMMIT", "C ROLLBACK; Z I"),
             ("BEGIN; DROP TABLE notes", "E 0A000: no statements were run…; Z I"),
