@@ -1,6 +1,6 @@
 //! Runs one task of a backtest or export on a cluster. `python/tollgate/spark` is the caller.
 //!
-//! The input is a line of JSON with a [`Request`], followed by an Arrow stream, and the output is an Arrow
+//! The input is a line of JSON with a `Request`, followed by an Arrow stream, and the output is an Arrow
 //! stream. Apart from the events that `prepare` reads and the training set that `export` writes, a row is a
 //! bucket and a block of [`distributed`](tollgate_analysis::offline::distributed). A result for the caller is
 //! a single block of JSON.
