@@ -130,6 +130,9 @@ impl Reader {
 
             let clock_ms = self.clock_ms(&merge, now_ms);
             self.lateness.observe_clock(clock_ms);
+
+            // A peer that this clock lets continue must already know whether it is now the slowest.
+            self.timer_limit_ms(&merge, now_ms);
             self.publish_clock(clock_ms, now_ms);
             if batches.is_empty() {
                 thread::park_timeout(IDLE_INTERVAL);

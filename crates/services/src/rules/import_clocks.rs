@@ -84,8 +84,8 @@ impl ImportClocks {
         let Some(import) = self.imports.iter().find(|import| import.name == name) else { return i64::MAX };
         import.reached_us.store(reached_us, SeqCst);
 
-        // Only the slowest import waits. Any other could be held up by one that is paused.
-        if !import.feeds(delayed) || reached_us > self.reached_us(delayed) {
+        // An import that is further ahead of the slowest could be held up by one that is paused.
+        if !import.feeds(delayed) || reached_us - LEAD_WITH_SIDE_EFFECTS_US > self.reached_us(delayed) {
             return i64::MAX;
         }
 
