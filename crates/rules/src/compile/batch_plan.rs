@@ -23,7 +23,7 @@ pub struct BatchPlan {
     pub recorded: Vec<String>,
 }
 
-/// A pass over all events, grouped by one key.
+/// A scan of all events, grouped by one key.
 #[derive(Debug)]
 pub struct Stage {
     /// The name of the key.

@@ -52,7 +52,7 @@ pub struct Entry {
     pub value: Option<String>,
     pub known_us: Option<i64>,
     pub until_us: Option<i64>,
-    /// Whether an earlier label remains in force, because it became known later.
+    /// Whether an earlier label remains current, because it became known later.
     pub is_superseded: bool,
     /// The encoded decision.
     pub decision: Vec<u8>,
@@ -139,7 +139,7 @@ impl Entry {
             ..Entry::default()
         };
 
-        // A corrected label time can put an older label in force.
+        // A corrected label time can make an older label current.
         let revived = after.filter(|after| *after != last && Some(*after) != before);
         [last].into_iter().chain(revived).map(entry).collect()
     }
