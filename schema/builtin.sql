@@ -193,10 +193,18 @@ CREATE INDEX TOLLGATE_LEDGERS_OF_DECISION ON TOLLGATE_LEDGERS (DECISION);
 CREATE TABLE TOLLGATE_TIMERS (
   ID             VARBINARY(16)       NOT NULL,
   DELAY_US       BIGINT              NOT NULL,
+  PACK           VARCHAR(256 BYTES)  NOT NULL,
   DUE            TIMESTAMP           NOT NULL,
   PRIMARY KEY (ID, DELAY_US)
 ) TIERED USING TTL 36500 DAYS ON COLUMN DUE;
-CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
+CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (PACK, DUE);
+
+-- The packs that have timers in this partition. None of a pack's timers is due before START_AT.
+CREATE TABLE TOLLGATE_TIMER_QUEUES (
+  PACK           VARCHAR(256 BYTES)  NOT NULL,
+  START_AT       TIMESTAMP           NOT NULL,
+  PRIMARY KEY (PACK)
+);
 
 -- The last completed period of each scheduled policy, and the reference time of each task's schedule. An
 -- unfinished run has a second row that records its progress. Stored in partition 0.

@@ -85,6 +85,8 @@ pub struct Procedure {
     pub rules: Vec<String>,
     /// See [`Procedure::calling`].
     pub policies: Vec<String>,
+    /// The policies that a PL/pgSQL procedure calls. Unlike those above, they are already linked.
+    pub linked_policies: Vec<String>,
     /// See [`Procedure::with_footprint`].
     pub footprint: Option<FootprintCode>,
     pub code: Code,
@@ -112,6 +114,7 @@ impl Procedure {
             personal_reads: None,
             rules: Vec::new(),
             policies: Vec::new(),
+            linked_policies: Vec::new(),
             footprint: None,
             code,
         }

@@ -308,8 +308,15 @@ fn entries_and_delayed_rules_wait_for_records_that_arrive_late() {
     wait_for_offsets(&setup.server, "pays", 5);
     setup.await_expiry();
 
+    run_cli(&setup.server, &["import", "pause", "pays"]);
     setup.send_rounds(start_ms, 1..5, 5, false);
+    run_cli(&setup.server, &["import", "resume", "pays"]);
     setup.assert_lasting_actions(5);
+    assert_eq!(import::status(&setup.server, "pays")["error"], Json::Null);
+
+    setup.send("pays", 0, start_ms, ("", payment(99, 9, 0, start_ms)));
+    setup.source.flush();
+    wait_for(&setup.server, "pays", |status| status["error"].to_string().contains("40 minutes out of"));
 }
 
 #[test]
@@ -320,6 +327,36 @@ fn entries_follow_the_time_of_replayed_events_in_new_records() {
     setup.server.restart();
     setup.deploy(&LASTING.replace("\"event\" }", "\"replay\" }"));
     setup.assert_lasting_actions(4);
+}
+
+#[test]
+fn past_events_in_new_records_are_reported_if_side_effects_follow_the_records() {
+    let undelayed = LASTING.replace("after = \"15m\", ", "");
+    let replayed = |policy: &str| policy.replace("\"event\" }", "\"replay\" }");
+    let cases = [
+        (undelayed.clone(), Some("time_mode = \"replay\"")),
+        (replayed(LASTING), Some("its event's time")),
+        (replayed(&undelayed), None),
+        (POLICY.to_string(), None),
+    ];
+
+    for (policy, remedy) in cases {
+        let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+        setup.send_rounds(now_ms() - HOUR_MS, 0..1, 4, true);
+        setup.server.restart();
+        setup.deploy(&policy);
+        wait_for_offsets(&setup.server, "pays", 4);
+
+        // The status that shows this record was published after the others had been decided.
+        setup.send_rounds(now_ms(), 0..1, 1, true);
+        let status = wait_for_offsets(&setup.server, "pays", 5);
+        let warning = status["error"].as_str();
+        assert_eq!(warning.is_some(), remedy.is_some(), "{status}");
+        if let Some((warning, remedy)) = warning.zip(remedy) {
+            assert!(warning.contains("older than theirs;") && warning.ends_with(remedy), "{warning}");
+            setup.server.wait_for_log("older than theirs");
+        }
+    }
 }
 
 #[test]
@@ -419,6 +456,46 @@ fn paused_import_holds_back_expiry_delayed_rules_and_schedules() {
     // The delayed rule has seen the second payment, and has run before the live one.
     wait_for_offsets(&setup.server, "pays", 3);
     assert_eq!(setup.rows("SELECT action FROM pays WHERE id = 4"), ["IDLE"]);
+}
+
+#[test]
+fn paused_import_holds_back_only_the_packs_that_it_feeds() {
+    for target in ["policy = 'shop.pay'", "procedure = 'forward'"] {
+        let mut setup = Setup::new(&[("pays", target)]);
+        setup.server.restart();
+        wait_for_state(&setup.server, "pays", "waiting");
+        run_cli(&setup.server, &["import", "pause", "pays"]);
+
+        let policy = r#"
+            policy = "pay"
+            event = { table = "pays", time = "at", id = "id" }
+            entities = { buyer = { column = "card", row = "tags" } }
+            http.path = "/shop"
+            otherwise = { action = "PASS" }
+            rule = [{ name = "late", after = "1s", when = "shop == 4", set = { "buyer.level" = 7 } }]"#;
+        setup.deploy(policy);
+        let [schema, policy] = [SCHEMA, policy].map(|text| {
+            let renamed = text.replace("pays", "fees").replace("by_", "fees_by_").replace("/shop", "/bank");
+            renamed.replace("tags", "levels").replace("policy = \"pay\"", "policy = \"fee\"")
+        });
+        setup
+            .server
+            .post_ok("/api/v1/packs/bank", &json!({ "files": { "schema.sql": schema, "fee.toml": policy } }));
+        let procedure = "CREATE PROCEDURE forward(p_id BIGINT) LANGUAGE plpgsql AS $$
+            BEGIN PERFORM shop.pay(id => p_id, card => 1, shop => 0, at => NOW()); END $$";
+        setup.server.post_ok("/api/v1/sql", &json!({ "sql": procedure }));
+
+        // The timer of the pack that waits is due first.
+        let marked = || setup.rows("SELECT card FROM tags UNION ALL SELECT card FROM levels ORDER BY 1");
+        setup.server.post_ok("/shop", &payment(1, 1, 4, now_ms()));
+        setup.server.post_ok("/bank", &payment(2, 2, 4, now_ms()));
+        wait::until_true(|| !marked().is_empty()).expect("the other pack's timer fires");
+        assert_eq!(marked(), ["2"]);
+        wait_for(&setup.server, "pays", |status| status["error"].to_string().contains("of shop are waiting"));
+
+        run_cli(&setup.server, &["import", "resume", "pays"]);
+        wait::until_true(|| marked() == ["1", "2"]).expect("the timer fires");
+    }
 }
 
 #[test]

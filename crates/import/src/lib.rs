@@ -105,8 +105,8 @@ struct Import {
     status: Mutex<ImportStatus>,
     records: AtomicU64,
     dead_letters: AtomicU64,
-    /// The problem of the last record in the wrong partition, until an operator resumes the import.
-    misplacement: Mutex<Option<String>>,
+    /// The last problem with a record that was not fatal, until an operator resumes the import.
+    warning: Mutex<Option<String>>,
     progress: Arc<Progress>,
     peers: Peers,
 }
@@ -116,6 +116,15 @@ impl Import {
     /// pause an import that has filled the memory.
     async fn call<C: SystemCall>(&self, call: C) -> Result<C::Answer, CallError> {
         SystemCalls::essential(&self.router).run_with(Some(imports::PARTITION), call).await
+    }
+
+    /// Shows a problem in the status. Only the first is logged, because every record could have it.
+    fn warn(&self, message: String) {
+        let mut warning = self.warning.lock();
+        if warning.is_none() {
+            tracing::warn!(import = self.config.name, "{message}");
+        }
+        *warning = Some(message);
     }
 
     /// Returns an update that only begins a new epoch.
@@ -153,7 +162,7 @@ impl Imports {
                 status: Mutex::new(status),
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),
-                misplacement: Mutex::default(),
+                warning: Mutex::default(),
                 progress: progress.clone(),
                 peers: Peers::new(config, &all),
             })
@@ -201,7 +210,7 @@ impl Imports {
         let import = self.find(name)?;
         import.call(ImportUpdate { is_paused: Some(is_paused), ..import.update() }).await?;
 
-        import.misplacement.lock().take();
+        import.warning.lock().take();
         import.status.lock().state = if is_paused { ImportState::Paused } else { ImportState::Starting };
         Ok(())
     }

@@ -53,6 +53,9 @@ const HEADERS_MAX: usize = 1_000;
 /// The interval at which an idle reader updates its clock and skips transaction markers.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The distance from timestamp order above which an import of events warns.
+const DISORDER_MS_MAX: i64 = 300_000;
+
 /// A fetched record with its timestamp in milliseconds, which is never missing or in the future.
 type Record<'q> = (BorrowedMessage<'q>, i64);
 
@@ -70,6 +73,8 @@ pub(crate) struct Reader {
     /// milliseconds before which none of them had arrived.
     open_transactions: BTreeMap<(i32, i64), i64>,
     lateness: Lateness,
+    /// The latest timestamp that has been applied.
+    newest_ms: i64,
 }
 
 impl Reader {
@@ -87,6 +92,7 @@ impl Reader {
             batches: 0,
             open_transactions: BTreeMap::new(),
             lateness: Lateness::default(),
+            newest_ms: 0,
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -116,6 +122,7 @@ impl Reader {
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
             self.apply(&batches)?;
+            self.check_order(&batches);
             if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
                 self.lateness.observe_record(*timestamp_ms, now_ms);
             }
@@ -142,6 +149,23 @@ impl Reader {
         Ok(())
     }
 
+    /// Warns about events that reached the topic after much later ones had been decided.
+    fn check_order(&mut self, batches: &[Vec<Record<'_>>]) {
+        let mut disorder_ms = 0;
+        for (_, timestamp_ms) in batches.iter().flatten() {
+            self.newest_ms = self.newest_ms.max(*timestamp_ms);
+            disorder_ms = disorder_ms.max(self.newest_ms - timestamp_ms);
+        }
+
+        if disorder_ms > DISORDER_MS_MAX && self.import.config.target().takes_events() {
+            self.import.warn(format!(
+                "a record arrived {} minutes out of timestamp order, so later events were decided without it; \
+                 if you are copying past events, sort them, and pause the import until the copy is complete",
+                disorder_ms / 60_000
+            ));
+        }
+    }
+
     /// Returns the time before which all records have been applied.
     fn clock_ms<R>(&self, merge: &Merge<R>, now_ms: i64) -> i64 {
         self.open_transactions.values().copied().fold(merge.clock_ms(now_ms), i64::min)
@@ -150,15 +174,14 @@ impl Reader {
     /// Lets the timers fire that this import has reached, and returns the latest timestamp that they allow.
     fn timer_limit_ms<R>(&self, merge: &Merge<R>, now_ms: i64) -> i64 {
         let registry = self.import.router.registry();
-        let policies = registry.policies();
-        let delayed = Vec::from_iter(policies.iter().filter(|policy| policy.has_follow_ups()).cloned());
-        let delays_us = delayed.iter().flat_map(|policy| &policy.follow_ups).map(|rules| rules.delay_us);
+        let follow_ups = registry.policies().iter().flat_map(|policy| &policy.follow_ups);
+        let delays_us = follow_ups.map(|rules| rules.delay_us);
 
         let mut clock_ms = self.clock_ms(merge, now_ms);
         if clock_ms == now_ms {
             clock_ms -= self.lateness.expected_ms(now_ms, delays_us.max().unwrap_or(0) / 1000);
         }
-        let limit_us = self.import.clocks.advance(&self.import.config.name, clock_ms * 1000, &delayed);
+        let limit_us = self.import.clocks.advance(&self.import.config.name, clock_ms * 1000, &registry);
 
         // A partition that holds back the clock, and so the timers, must not also stop the other partitions.
         let is_held_back = !self.open_transactions.is_empty() || merge.has_straggler(now_ms);
@@ -259,6 +282,7 @@ impl Reader {
             self.target = Target::new(&import.config, registry)?;
         }
 
+        import.clocks.record_progress(&import.config.name, clock::wall_us());
         let mut calls = SystemCalls::new(&import.router);
         let mut handles = Vec::new();
         for batch in batches {
@@ -277,7 +301,7 @@ impl Reader {
         }
 
         if let Some(reason) = self.target.misplacement.take() {
-            *import.misplacement.lock() = Some(format!("a record became a dead letter: {reason}"));
+            import.warn(format!("a record became a dead letter: {reason}"));
         }
 
         // The size was reduced only to get past a batch that failed as a whole.

@@ -20,6 +20,7 @@ use tokio::runtime::Runtime;
 use tollgate_config::import::Position;
 use tollgate_node::calls::system;
 use tollgate_procedures::builtin::imports::{ImportClockSet, ImportUpdate, PartitionOffset, StoredImport};
+use tollgate_rules::runtime::backlog;
 use tollgate_services::status::imports::{ImportPartitionStatus, ImportState};
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -110,6 +111,12 @@ impl Supervisor {
     fn tick(&mut self, runtime: &Runtime, source: &Source, stored: &StoredImport) {
         self.fatal.take_if(|(epoch, _)| *epoch != stored.epoch);
 
+        if self.reader.is_none()
+            && let Err(error) = self.hold_rules(runtime, stored)
+        {
+            return self.set_state(ImportState::Waiting, Some(error.to_string()));
+        }
+
         let started_us = clock::wall_us();
         let outcome = self.reconcile(runtime, source, stored);
 
@@ -128,6 +135,7 @@ impl Supervisor {
         }
 
         let monitoring = if outcome.is_ok() { self.monitor(runtime, source, stored) } else { Ok(()) };
+        self.check_timestamps();
         self.publish_progress(stored);
 
         let error = outcome.err().map(|error| error.to_string()).or(self.reader_error.clone());
@@ -136,12 +144,32 @@ impl Supervisor {
             (None, error) if stored.is_paused => (ImportState::Paused, error),
             (None, Some(error)) => (ImportState::Waiting, Some(error)),
             (None, None) => {
-                let misplacement = self.import.misplacement.lock().clone();
-                let problem = self.stalled_peer().or(misplacement);
+                let warning = self.import.warning.lock().clone();
+                let problem = self.stalled_peer().or(warning);
                 (ImportState::Running, problem.or(monitoring.err().map(|error| error.to_string())))
             }
         };
         self.set_state(state, error);
+    }
+
+    /// Makes rules wait for an import without a reader only while expiry does. Their events would otherwise
+    /// be deleted before they run.
+    fn hold_rules(&mut self, runtime: &Runtime, stored: &StoredImport) -> Result<(), ImportError> {
+        if stored.topic.is_none() && self.stored_clock_us.is_none() {
+            return self.store_clock(runtime, UNKNOWN_US);
+        }
+
+        self.import.clocks.record_progress(&self.import.config.name, stored.clock_set_us.unwrap_or(0));
+        Ok(())
+    }
+
+    /// Warns if events were much older than their records, and that can have changed decisions.
+    fn check_timestamps(&self) {
+        let registry = self.import.router.registry();
+        let targets = self.import.clocks.targets(&self.import.config.name, &registry);
+        if let Some(policy) = targets.iter().find(|policy| policy.stats.take_restamped_events()) {
+            self.import.warn(backlog::restamp_warning(policy));
+        }
     }
 
     /// Describes the import that holds back this one's records, if it is not running.
@@ -287,6 +315,7 @@ impl Supervisor {
             runtime.block_on(calls)?.into_iter().collect::<Result<(), _>>()?;
         }
 
+        self.import.clocks.record_progress(&config.name, clock::wall_us());
         self.stored_clock_us = Some(clock_us);
         Ok(())
     }
@@ -319,10 +348,11 @@ impl Supervisor {
         }
 
         let import = &self.import.config.name;
-        let is_awaited = state != ImportState::Running
-            && self.import.clocks.is_awaited(import, self.import.router.registry().policies());
-        let note = if is_awaited { " (delayed and scheduled rules are waiting for this import)" } else { "" };
-        let error = error.map(|error| error + note);
+        let wait = self.import.clocks.describe_wait(import, &self.import.router.registry());
+        let error = match (error, wait.filter(|_| state != ImportState::Running)) {
+            (Some(error), Some(wait)) => Some(format!("{error} ({wait})")),
+            (error, wait) => error.or(wait),
+        };
 
         let mut status = self.import.status.lock();
         let reason = error.as_deref().unwrap_or_default();

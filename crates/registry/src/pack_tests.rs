@@ -320,7 +320,7 @@ fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64, step: Step<
             return Err(Abort::user(failure));
         }
 
-        let Some(due_us) = fired.next_us.filter(|due_us| *due_us <= at_us) else { return Ok(()) };
+        let Some(due_us) = fired.next_us().filter(|due_us| *due_us <= at_us) else { return Ok(()) };
         database.now_us = due_us;
         step().map_err(Abort::user)?;
     }

@@ -49,10 +49,12 @@ pub(crate) fn compile(
 ) -> Result<Procedure, SqlError> {
     let name = &declaration.name;
     let mut callees = Vec::new();
+    let mut linked_policies = Vec::new();
     let mut resolve = |name: &str| {
         let callee = resolver(name)?;
         let routine = routine(callees.len(), &*callee);
         callees.push(callee);
+        linked_policies.push(name.to_string());
         Ok(routine)
     };
 
@@ -90,6 +92,7 @@ pub(crate) fn compile(
         inputs.filter(|(_, input)| input.token_role.is_token()).map(|(position, _)| position).collect();
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
+    procedure.linked_policies = linked_policies;
     procedure.personal_reads = Some(personal_reads);
 
     let Some(clause) = &declaration.partition else { return Ok(procedure) };

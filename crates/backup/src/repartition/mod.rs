@@ -175,6 +175,11 @@ impl Mover<'_> {
                 self.copy_to_all(name)
             }
             "TOLLGATE_COUNTERS" => self.counters(table),
+            // A queue may start before its first timer.
+            "TOLLGATE_TIMER_QUEUES" => self.each_row(name, |mover, _, _, row| {
+                let values = [column_value(table, row, 0), Value::Timestamp(0)];
+                (0..all).try_for_each(|target| mover.upsert(target, id, &values))
+            }),
             "TOLLGATE_LAYOUTS" => self.each_row(name, |mover, _, _, row| {
                 let values = decode_row(table, row);
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))

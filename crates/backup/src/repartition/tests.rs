@@ -114,7 +114,8 @@ fn decisions_and_their_records_follow_the_first_entity() {
     }
 
     for (before, after) in original.iter().zip(&stores.unwrap()) {
-        for table in before.catalog().tables.iter().filter(|table| table.name != "TOLLGATE_COUNTERS") {
+        let copied_to_all = ["TOLLGATE_COUNTERS", "TOLLGATE_TIMER_QUEUES"];
+        for table in before.catalog().tables.iter().filter(|table| !copied_to_all.contains(&&*table.name)) {
             assert_eq!(rows(before, &table.name), rows(after, &table.name), "{}", table.name);
         }
     }

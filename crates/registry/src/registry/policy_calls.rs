@@ -1,6 +1,7 @@
 //! Links compiled procedures to the policies that they call, and keeps deployments from breaking the calls.
 
 use super::{Registry, RegistryError};
+use std::sync::Arc;
 use tollgate_procedures::{Kind, Procedure, callee::CalledPolicy};
 use tollgate_rules::{Policies, Policy, runtime::callee};
 
@@ -8,6 +9,14 @@ impl Registry {
     /// Returns the policies that a procedure can call, whether or not the registry is bound to a catalog.
     pub(super) fn callable_policies(&self) -> Policies {
         self.policies.iter().chain(self.decision_policies().iter()).cloned().collect()
+    }
+
+    /// Returns the deployed policies whose events a call of the named procedure can decide.
+    pub fn policies_called_by(&self, procedure: &str) -> Vec<&Arc<Policy>> {
+        let Some(registered) = self.find(procedure).map(|id| self.get(id)) else { return Vec::new() };
+        let names = registered.procedure.policies.iter().chain(&registered.procedure.linked_policies);
+        let called = names.filter_map(|name| callee::find(self.policies(), name).ok());
+        called.chain(&registered.policy).collect()
     }
 
     /// Returns the policies that a compiled procedure calls and, if there is exactly one, its rule names.

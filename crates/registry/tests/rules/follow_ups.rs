@@ -10,7 +10,7 @@ use tollgate_rules::{
     runtime::{
         labels::{EventLabel, Label},
         schedules::{self, ScheduleRecord, ScheduleStep},
-        timers::{TimerFailure, TimerPace, TimerScope, TimersDue, TimersFire},
+        timers::{TimerFailure, TimerLimits, TimerPace, TimerScope, TimersDue, TimersFire},
     },
 };
 use tollgate_schema::{
@@ -155,13 +155,13 @@ fn timers_lock_only_the_partitions_of_their_rules() {
     }
 
     for (fired, expected) in [(1, vec![2, 3]), (2, vec![0])] {
-        let until_us = database.now_us + 1_000;
-        let found = [0, 1, 2, 3].map(|id| database.call_system_in(id, &TimersDue { until_us }).unwrap());
-        assert_eq!(found[0].next_us.is_some(), fired == 1);
+        let due = TimersDue { limits: TimerLimits::new(database.now_us + 1_000) };
+        let found = [0, 1, 2, 3].map(|id| database.call_system_in(id, &due).unwrap());
+        assert_eq!(found[0].next.len(), usize::from(fired == 1));
 
         // The second timer becomes due meanwhile, but is left to the next call.
         database.now_us += MINUTE_US;
-        database.call_system(&TimerPace::default().next_call(TimerScope::new(until_us, &found))).unwrap();
+        database.call_system(&TimerPace::default().next_call(TimerScope::new(due.limits, &found))).unwrap();
         assert_eq!(Vec::from_iter(database.last_held().iter()), expected);
         assert_eq!(database.table("TOLLGATE_FINDINGS").rows.len(), fired);
     }
@@ -198,7 +198,7 @@ fn failed_timer_lets_others_fire_and_is_retried_or_reported() {
             database.now_us += wait_s * 210_000;
         }
 
-        assert_eq!(database.call_system(&TimersFire::default()).unwrap().next_us, None);
+        assert_eq!(database.call_system(&TimersFire::default()).unwrap().next_us(), None);
         assert_eq!(database.table("TOLLGATE_LEDGERS").rows.len(), rewarded);
         let kinds = database.table("TOLLGATE_FINDINGS").column::<String>("kind");
         assert_eq!(kinds.iter().filter(|kind| *kind == "failed").count(), reported);

@@ -17,7 +17,7 @@ use tollgate_rules::{
     ruleset,
     runtime::{
         backfill::{BackfillError, step},
-        timers::TimersFire,
+        timers::{PackTime, TimerLimits, TimerPace, TimerScope, TimersFire},
     },
     tiering::tiered_tables,
 };
@@ -332,9 +332,48 @@ fn timer_waits_for_an_unfinished_index() {
     while database.stores_mut().iter().any(|store| store.has_unbuilt_indexes()) {
         flush(&mut database, &mut disk);
     }
-    database.now_us = report.next_us.unwrap();
+    database.now_us = report.next_us().unwrap();
     assert!(database.call_system(&TimersFire::default()).unwrap().failures.is_empty());
     assert_eq!(database.table("TOLLGATE_TIMERS").rows.len(), 0);
+}
+
+#[test]
+fn waiting_pack_does_not_slow_down_the_timers_of_another() {
+    let mut delayed = pack("", false);
+    delayed.files[0].1.push_str("[[rule]]\nname = 'late'\nafter = '1m'\nwhen = 'id < 0'");
+    let mut waiting = PackDef { name: "waiting".into(), ..delayed.clone() };
+    waiting.files[1].1.truncate(delayed.files[1].1.find("CREATE PROCEDURE").unwrap());
+    for (_, text) in &mut waiting.files {
+        *text = text.replace("pay", "fee").replace("by_", "fees_by_");
+    }
+
+    let mut harness = Harness::new(&delayed);
+    harness.deploy(&waiting);
+    let Harness(mut database) = harness;
+    let mut disk = MemoryDisk::default();
+    for id in 0..2_000 {
+        let procedure = if id == 0 { "fee" } else { "pay" };
+        database.call(procedure, (1, id, "a", 1, Value::Timestamp(database.now_us))).unwrap();
+        database.now_us += 1_000;
+    }
+    database.now_us += 60_000_000;
+
+    // The timers and their tombstones are in different files.
+    let limits = TimerLimits { until_us: i64::MAX, packs: vec![PackTime { pack: waiting.name, at_us: 0 }] };
+    let call = TimerPace::default().next_call(Some(TimerScope { limits, partitions: vec![0, 1, 2, 3] }));
+    for _ in 0..16 {
+        flush(&mut database, &mut disk);
+        assert_eq!(database.call_system(&call).unwrap().failures, [""; 0]);
+    }
+    assert_eq!(database.table("TOLLGATE_TIMERS").column::<String>("pack"), ["waiting"]);
+
+    database.call("pay", (1, 2_000, "a", 1, Value::Timestamp(database.now_us))).unwrap();
+    flush(&mut database, &mut disk);
+    let limit = ReadLimit::start(200);
+    assert_eq!(database.call_system(&call).unwrap().next.len(), 2);
+    drop(limit);
+
+    assert_eq!(database.call_system(&TimersFire::default()).unwrap().next.len(), 1);
 }
 
 #[test]

@@ -356,6 +356,7 @@ impl PolicyCompiler<'_> {
                 counters: DecisionCounters::new(rules.len()),
                 declines: rules.iter().map(|_| Declines::default()).collect(),
                 revisions: 0.into(),
+                has_restamped_events: false.into(),
             },
             logic: RuleLogic {
                 lets: self.definitions(),

@@ -7,7 +7,7 @@ use std::{
     hash::BuildHasher as _,
     sync::{
         Mutex, MutexGuard,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 use thread_local::ThreadLocal;
@@ -74,12 +74,19 @@ pub struct PolicyStats {
     /// One entry per rule. Only guarded rules are counted.
     pub(crate) declines: Vec<Declines>,
     pub(crate) revisions: AtomicU64,
+    pub(crate) has_restamped_events: AtomicBool,
 }
 
 impl PolicyStats {
     /// Records a label change or an imported event, which wakes the decision indexer.
     pub fn record_revision(&self) {
         self.revisions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether the side effects of any imported event have followed a much later timestamp since
+    /// the last call.
+    pub fn take_restamped_events(&self) -> bool {
+        self.has_restamped_events.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the number of label changes and imported events.

@@ -5,10 +5,15 @@
 //! recent belongs to a *backlog*, and its timestamp is the as-of time. Either way, a sender cannot influence
 //! it by backdating the event, unless the policy replays history.
 
-use crate::model::EventTable;
+use crate::model::{EventTable, Policy};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The age above which an imported record belongs to a backlog.
 pub const BACKLOG_AGE_US: i64 = 5_000_000;
+
+/// The time by which a record's timestamp must follow its event for the event to count as *restamped*, as in
+/// a copy of past events. It allows for clock skew and ordinary delays.
+const RESTAMPED_US: i64 = 300_000_000;
 
 /// Returns `at_us` if it is old enough to belong to a backlog.
 #[inline]
@@ -34,4 +39,31 @@ pub(super) fn event_backlog_time(
 #[inline]
 pub(super) fn has_started(given_us: i64, as_of_us: i64) -> bool {
     given_us <= as_of_us.saturating_add(BACKLOG_AGE_US)
+}
+
+fn has_delayed_side_effects(policy: &Policy) -> bool {
+    policy.follow_ups.iter().any(|follow_up| follow_up.rules.logic.has_side_effects())
+}
+
+/// Notes an event that is restamped, if side effects then follow the record instead of the event. Such an
+/// event cannot be told from a backdated one, so only the operator can choose the right time.
+#[inline]
+pub(super) fn note_if_restamped(policy: &Policy, at_us: i64, queued_us: Option<i64>) {
+    if queued_us.is_some_and(|queued_us| at_us < queued_us - RESTAMPED_US)
+        && (has_delayed_side_effects(policy)
+            || policy.logic.has_side_effects() && !policy.event.time_bounds.is_replay())
+    {
+        policy.stats.has_restamped_events.store(true, Relaxed);
+    }
+}
+
+/// Returns the warning for a policy that has decided restamped events.
+pub fn restamp_warning(policy: &Policy) -> String {
+    let alternative = if has_delayed_side_effects(policy) { "" } else { ", or set time_mode = \"replay\"" };
+    format!(
+        "the side effects of {} follow the timestamps of the records, but events were over five minutes \
+         older than theirs; if you are copying past events, give each record its event's \
+         time{alternative}",
+        policy.id.full_name
+    )
 }

@@ -3,7 +3,7 @@
 //! side effects in the caller's transaction.
 
 use super::{
-    backlog::{backlog_time, event_backlog_time},
+    backlog::{backlog_time, event_backlog_time, note_if_restamped},
     buffers::Buffers,
     cells::{Cell, ListFormat},
     control_group, decision_ids,
@@ -207,7 +207,8 @@ pub(super) fn decide<'p, T>(
         output_rows::set_timers(policy, &mut partitions.at(home), &decided.id, arrival_us)?;
     }
 
-    let StoredDecision { event, evaluation, .. } = &decided.decision;
+    let StoredDecision { event, evaluation, at_us, .. } = &decided.decision;
+    note_if_restamped(policy, *at_us, queued_us);
     count(policy, tx, event, evaluation, &hits);
 
     let response = respond(&decided, false, &mut buffers.text);

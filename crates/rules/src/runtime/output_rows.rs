@@ -113,7 +113,7 @@ pub(crate) fn set_timers(
 ) -> Result<(), Abort> {
     for &FollowUp { delay_us, .. } in &policy.follow_ups {
         let due = arrival_us + delay_us;
-        tx.tollgate_timers().upsert(TollgateTimers { id, delay_us, due })?;
+        super::timers::enqueue(tx, TollgateTimers { id, delay_us, pack: &policy.id.pack, due })?;
     }
     Ok(())
 }

@@ -4,6 +4,9 @@
 //! can neither lose nor duplicate a finding. A timer that fails is postponed, so that the others can fire. If
 //! it keeps failing, it is replaced by a finding that reports the failure.
 //!
+//! Each pack has a *queue* of its own, because the timers of one pack may have to wait for an import while
+//! those of the others fire.
+//!
 //! The leader first asks each partition separately which partitions its due timers need ([`TimersDue`]). One
 //! transaction on those partitions then fires the timers in the order of their due times ([`TimersFire`]).
 
@@ -11,19 +14,21 @@ use super::{
     backlog::backlog_time,
     decide, labels, notifications,
     stored_decision::StoredDecision,
-    system_tables::{Partitions, id_of},
+    system_tables::{IndexKey, Partitions, id_of},
 };
 use crate::model::{DecisionId, Policies, Policy, SystemTables, hex};
 use std::{collections::BTreeMap, ops::Bound};
 use tollgate_procedures::{
     Footprint, PartitionSet, Procedure,
     abort::Abort,
-    builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
+    builtin::tables::{
+        Tables, TollgateTimerQueues, TollgateTimerQueuesRef, TollgateTimers, TollgateTimersRef,
+    },
     system_call::{message, system_call},
-    transaction::{MultiTx, Outcome},
+    transaction::{MultiTx, Outcome, Tx},
 };
-use tollgate_schema::value::Value;
-use tollgate_storage::{Store, tier::DiskError, typed::Access};
+use tollgate_schema::{types::Type, value::Value};
+use tollgate_storage::{Store, key, tier::DiskError, typed::Access};
 
 /// The maximum number of timers per transaction, which blocks their partitions while it runs.
 const TIMERS_MAX: usize = 128;
@@ -48,10 +53,51 @@ message! {
     }
 }
 
-system_call! {
-    /// Examines the timers of one partition that are due by `until_us`.
-    TimersDue("@TimersDue") -> DueTimers {
+message! {
+    /// A time in the queue of a pack.
+    struct PackTime {
+        pack: String,
+        at_us: i64,
+    }
+}
+
+impl PackTime {
+    /// Returns the earliest of the times that belong to `pack`.
+    pub fn earliest(times: &[PackTime], pack: &str) -> Option<i64> {
+        times.iter().filter(|time| time.pack == pack).map(|time| time.at_us).min()
+    }
+}
+
+message! {
+    /// The times up to which timers are due.
+    struct TimerLimits {
         until_us: i64,
+        /// The earlier limits of the packs that wait for an import.
+        packs: Vec<PackTime>,
+    }
+}
+
+impl TimerLimits {
+    /// Returns the same limit for all packs.
+    pub fn new(until_us: i64) -> TimerLimits {
+        TimerLimits { until_us, packs: Vec::new() }
+    }
+
+    /// Returns the limit of a pack.
+    pub fn of(&self, pack: &str) -> i64 {
+        PackTime::earliest(&self.packs, pack).unwrap_or(i64::MAX).min(self.until_us)
+    }
+
+    /// Returns whether any of the due times is within the limit of its pack.
+    pub fn admit_any(&self, due: &[PackTime]) -> bool {
+        due.iter().any(|time| time.at_us <= self.of(&time.pack))
+    }
+}
+
+system_call! {
+    /// Examines the due timers of one partition.
+    TimersDue("@TimersDue") -> DueTimers {
+        limits: TimerLimits,
     }
 }
 
@@ -60,24 +106,24 @@ message! {
     struct DueTimers {
         /// The partitions that the due timers are expected to need. Empty if no timer is due.
         partitions: Vec<u16>,
-        /// The due time of the first timer that is not due yet, if it is known.
-        next_us: Option<i64>,
+        /// The due time of each pack's first timer that is not due yet, if it is known.
+        next: Vec<PackTime>,
     }
 }
 
 message! {
-    /// The timers that are due by `until_us`, and the partitions that store them or that they need.
+    /// The timers that are due, and the partitions that store them or that they need.
     struct TimerScope {
-        until_us: i64,
+        limits: TimerLimits,
         partitions: Vec<u16>,
     }
 }
 
 impl TimerScope {
     /// Combines the results of [`TimersDue`] from all partitions. Returns `None` if no timer is due.
-    pub fn new(until_us: i64, found: &[DueTimers]) -> Option<TimerScope> {
+    pub fn new(limits: TimerLimits, found: &[DueTimers]) -> Option<TimerScope> {
         let partitions: PartitionSet = found.iter().flat_map(|due| &due.partitions).copied().collect();
-        (!partitions.is_empty()).then(|| TimerScope { until_us, partitions: partitions.iter().collect() })
+        (!partitions.is_empty()).then(|| TimerScope { limits, partitions: partitions.iter().collect() })
     }
 }
 
@@ -128,12 +174,19 @@ impl TimerPace {
 message! {
     /// The result of firing timers.
     struct TimerReport {
-        /// The due time of the next timer in the locked partitions, which may be in the past.
-        next_us: Option<i64>,
+        /// The due time of the next timer of each queue in the locked partitions, which may be in the past.
+        next: Vec<PackTime>,
         /// The errors of failed timers.
         failures: Vec<String>,
         /// The IDs of the decisions that have expired or whose rules were removed before their timers fired.
         skipped: Vec<String>,
+    }
+}
+
+impl TimerReport {
+    /// Returns the due time of the next timer of any pack.
+    pub fn next_us(&self) -> Option<i64> {
+        self.next.iter().map(|time| time.at_us).min()
     }
 }
 
@@ -144,6 +197,15 @@ struct Timer {
     partition: usize,
     id: DecisionId,
     delay_us: i64,
+}
+
+/// The first timers of a pack in one partition.
+struct Queue {
+    pack: String,
+    /// The timers that are due, of which there is at most one more than can fire.
+    due: Vec<Timer>,
+    /// The due time of the timer after them, if that is not due.
+    next_us: Option<i64>,
 }
 
 /// The result of processing a timer.
@@ -162,38 +224,66 @@ fn system_tables(policies: &Policies, store: &Store) -> SystemTables {
     known.unwrap_or_else(|| SystemTables::new(store.catalog()))
 }
 
-/// Returns the oldest due timers of a partition, and one more than can fire, to report when that one is due.
-fn oldest_timers(tables: &SystemTables, store: &Store, partition: u16, until_us: i64) -> Vec<Timer> {
-    let oldest =
-        store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
-    let mut timers = Vec::new();
-    for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
-        timers.push(Timer {
-            due_us: timer.due(),
-            partition: partition.into(),
-            id: id_of(timer.id()),
-            delay_us: timer.delay_us(),
-        });
-        if timer.due() > until_us {
-            break;
-        }
+/// Adds a timer to the queue of its pack.
+pub(crate) fn enqueue(tx: &mut Tx<'_>, timer: TollgateTimers<'_>) -> Result<(), Abort> {
+    let start_us = tx.read().tollgate_timer_queues().get(timer.pack).map(|queue| queue.start_at());
+    if start_us.is_none_or(|start_us| timer.due < start_us) {
+        tx.tollgate_timer_queues().upsert(TollgateTimerQueues { pack: timer.pack, start_at: timer.due })?;
     }
 
-    timers
+    tx.tollgate_timers().upsert(timer)?;
+    Ok(())
+}
+
+/// Reads the start of each queue in a partition.
+fn queues(tables: &SystemTables, store: &Store, partition: u16, limits: &TimerLimits) -> Vec<Queue> {
+    let read = |stored: TollgateTimerQueuesRef<'_>| {
+        // A scan from the beginning would read the deleted timers that are still in data files.
+        let prefix = IndexKey::new(stored.pack()).into_bytes();
+        let mut start = prefix.clone();
+        key::push_integer(stored.start_at(), Type::Timestamp, &mut start);
+        let table = tables.table_id(TollgateTimers::ID);
+        let timers = store.index_range(table, 0, Bound::Included(&start), Bound::Included(&prefix));
+
+        let until_us = limits.of(stored.pack());
+        let mut queue = Queue { pack: stored.pack().to_string(), due: Vec::new(), next_us: None };
+        for timer in timers.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
+            if timer.due() > until_us {
+                queue.next_us = Some(timer.due());
+                break;
+            }
+
+            queue.due.push(Timer {
+                due_us: timer.due(),
+                partition: partition.into(),
+                id: id_of(timer.id()),
+                delay_us: timer.delay_us(),
+            });
+        }
+
+        // The index does not order equal due times by ID.
+        queue.due.sort_unstable();
+        queue
+    };
+
+    store.scan(tables.table_id(TollgateTimerQueues::ID)).map(|row| read(row.row().into())).collect()
 }
 
 /// Returns the procedure of [`TimersDue`].
 pub(crate) fn due_procedure(policies: &Policies) -> Procedure {
     let policies = policies.clone();
-    Procedure::system(move |tx, call: TimersDue| Ok(examine(&policies, tx.store(), call.until_us)))
-        .read_only()
+    Procedure::system(move |tx, call: TimersDue| Ok(examine(&policies, tx.store(), &call.limits))).read_only()
 }
 
-fn examine(policies: &Policies, store: &Store, until_us: i64) -> DueTimers {
+fn examine(policies: &Policies, store: &Store, limits: &TimerLimits) -> DueTimers {
     let (ring, partition) = store.placement().expect("the store belongs to a partition");
     let tables = system_tables(policies, store);
-    let mut timers = oldest_timers(&tables, store, partition, until_us);
-    let next_us = timers.pop_if(|timer| timer.due_us > until_us).map(|timer| timer.due_us);
+    let mut timers = Vec::new();
+    let mut next = Vec::new();
+    for Queue { pack, due, next_us } in queues(&tables, store, partition, limits) {
+        timers.extend(due);
+        next.extend(next_us.map(|at_us| PackTime { pack, at_us }));
+    }
 
     // A backlog is fired in several transactions with the same scope, which must also cover unseen timers.
     let all = PartitionSet::all(ring.partitions());
@@ -214,7 +304,7 @@ fn examine(policies: &Policies, store: &Store, until_us: i64) -> DueTimers {
         }
     }
 
-    DueTimers { partitions: needed.iter().collect(), next_us }
+    DueTimers { partitions: needed.iter().collect(), next }
 }
 
 pub(crate) fn fire(
@@ -224,21 +314,26 @@ pub(crate) fn fire(
 ) -> Result<TimerReport, Abort> {
     let tables = system_tables(policies, tx.held_stores()[0]);
     // A later timer must wait, because an earlier one may be stored outside the scope.
-    let until_us = call.scope.as_ref().map_or(i64::MAX, |scope| scope.until_us).min(tx.now_us());
+    let mut limits = call.scope.map_or(TimerLimits::new(i64::MAX), |scope| scope.limits);
+    limits.until_us = limits.until_us.min(tx.now_us());
 
     let stores = tx.held().iter().zip(tx.held_stores());
-    let mut timers: Vec<_> =
-        stores.flat_map(|(partition, store)| oldest_timers(&tables, store, partition, until_us)).collect();
+    let queues = BTreeMap::from_iter(
+        stores.map(|(partition, store)| (usize::from(partition), queues(&tables, store, partition, &limits))),
+    );
 
+    let due = queues.values().flatten().flat_map(|queue| queue.due.iter().map(|timer| (*timer, &queue.pack)));
+    let mut timers = Vec::from_iter(due);
     timers.sort_unstable();
-    let limit = if call.is_single { 1 } else { TIMERS_MAX };
-    let due = timers.partition_point(|timer| timer.due_us <= until_us).min(limit);
-    let next_us = timers.get(due).map(|timer| timer.due_us);
-    let mut report = TimerReport { next_us, failures: Vec::new(), skipped: Vec::new() };
+    timers.truncate(if call.is_single { 1 } else { TIMERS_MAX });
 
-    for &timer @ Timer { partition, id, delay_us, .. } in &timers[..due] {
-        tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
+    let mut report = TimerReport { next: Vec::new(), failures: Vec::new(), skipped: Vec::new() };
+    let last = timers.last().map(|(timer, _)| *timer);
+    for (&partition, queues) in &queues {
+        report.next.extend(dequeue(&tables, &mut tx.partition(partition), queues, last)?);
+    }
 
+    for (timer @ Timer { partition, id, delay_us, .. }, pack) in timers {
         match fire_one(policies, &tables, tx, timer, call.failure.as_ref())? {
             Firing::Done => {}
             Firing::Skipped => report.skipped.push(hex(&id)),
@@ -246,28 +341,50 @@ pub(crate) fn fire(
                 report.failures.push(format!("{reason} (decision {}; will not be retried)", hex(&id)));
             }
             Firing::Failed { reason, retry_us: Some(due) } => {
-                tx.partition(partition).tollgate_timers().insert(TollgateTimers {
-                    id: &id,
-                    delay_us,
-                    due,
-                })?;
-                report.next_us = Some(report.next_us.map_or(due, |next_us| next_us.min(due)));
+                enqueue(&mut tx.partition(partition), TollgateTimers { id: &id, delay_us, pack, due })?;
+                report.next.push(PackTime { pack: pack.clone(), at_us: due });
                 report.failures.push(format!("{reason} (decision {}; will be retried)", hex(&id)));
             }
         }
     }
 
-    // Without a cutoff, the next call would scan past the deleted timers that are still in data files.
-    let cutoffs = BTreeMap::from_iter(timers[..due].iter().map(|timer| (timer.partition, timer.due_us)));
-    for (partition, cutoff_us) in cutoffs {
-        tx.partition(partition).store_mut().expire(
-            tables.table_id(TollgateTimers::ID),
-            cutoff_us,
-            TIMERS_MAX,
-        );
+    Ok(report)
+}
+
+/// Deletes the timers of a partition up to `last`, and returns the due time of each queue's next timer.
+fn dequeue(
+    tables: &SystemTables,
+    tx: &mut Tx<'_>,
+    queues: &[Queue],
+    last: Option<Timer>,
+) -> Result<Vec<PackTime>, Abort> {
+    let mut next = Vec::new();
+    let mut deleted_us = None;
+    for Queue { pack, due, next_us } in queues {
+        let (deleted, remaining) = due.split_at(due.partition_point(|timer| Some(*timer) <= last));
+        for timer in deleted {
+            tx.tollgate_timers().delete(&timer.id, timer.delay_us)?;
+            deleted_us = deleted_us.max(Some(timer.due_us));
+        }
+
+        let Some(start_at) = remaining.first().map(|timer| timer.due_us).or(*next_us) else {
+            tx.tollgate_timer_queues().delete(pack)?;
+            continue;
+        };
+
+        if !deleted.is_empty() {
+            tx.tollgate_timer_queues().upsert(TollgateTimerQueues { pack, start_at })?;
+        }
+        next.push(PackTime { pack: pack.clone(), at_us: start_at });
     }
 
-    Ok(report)
+    // The cutoff lets compaction drop the data files of deleted timers.
+    if let Some(deleted_us) = deleted_us {
+        let cutoff_us = next.iter().map(|time| time.at_us).fold(deleted_us, i64::min);
+        tx.store_mut().expire(tables.table_id(TollgateTimers::ID), cutoff_us, TIMERS_MAX);
+    }
+
+    Ok(next)
 }
 
 /// Returns the active policy of a decision and its rules for the delay, unless they have been removed.

@@ -4,7 +4,7 @@
 use super::{RulesService, deployment, jobs::Job};
 use rustc_hash::FxHashMap;
 use std::{
-    slice,
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -16,7 +16,7 @@ use tollgate_rules::{
     runtime::{
         guards::GuardMonitor,
         schedules::ScheduleRecord,
-        timers::{TimerFailure, TimerPace, TimerScope, TimersDue},
+        timers::{PackTime, TimerFailure, TimerLimits, TimerPace, TimerScope, TimersDue},
     },
 };
 use tollgate_sys::clock;
@@ -48,16 +48,14 @@ pub async fn run(service: Arc<RulesService>) {
     }
 }
 
-fn matching_policies(service: &RulesService, predicate: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
-    service.router.registry().policies().iter().filter(|policy| predicate(policy)).cloned().collect()
-}
-
 /// Waits until at least one policy matches, and returns all that do. It wakes only on schema changes, so a
 /// server without such policies does no polling.
 async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
     loop {
         let next_change = service.schema_changes.next_change();
-        let found = matching_policies(service, &predicate);
+        let found = Vec::from_iter(
+            service.router.registry().policies().iter().filter(|policy| predicate(policy)).cloned(),
+        );
         if !found.is_empty() {
             return found;
         }
@@ -68,31 +66,35 @@ async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -
 
 async fn fire_timers(service: &RulesService) {
     // Always check once, because a previous leader may have left timers whose rules no longer exist.
-    let mut next_us = Some(0);
+    let mut next = vec![PackTime { pack: String::new(), at_us: 0 }];
     let mut seen = Vec::<(u64, Arc<Policy>)>::new();
     let mut pace = TimerPace::default();
     loop {
-        let with_timers = match next_us {
-            None if seen.is_empty() => wait_for_policies(service, Policy::has_follow_ups).await,
-            _ => matching_policies(service, Policy::has_follow_ups),
-        };
+        if next.is_empty() && seen.is_empty() {
+            wait_for_policies(service, Policy::has_follow_ups).await;
+        }
 
-        // The events before this time are included in the counts below.
+        let registry = service.router.registry();
+        let with_timers = Vec::from_iter(registry.policies().iter().filter(|policy| policy.has_follow_ups()));
+        let packs = BTreeSet::from_iter(with_timers.iter().map(|policy| &policy.id.pack));
+
+        // The events before these times are included in the counts below.
         let clocks = &service.import_clocks;
-        let until_us = clocks.reached_us(&with_timers).min(clock::wall_us());
-        let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= until_us);
+        let reached =
+            |pack: &&String| PackTime { pack: pack.to_string(), at_us: clocks.reached_us(&registry, pack) };
+        let limits = TimerLimits { until_us: clock::wall_us(), packs: packs.iter().map(reached).collect() };
 
         // Only decisions create timers, so the partitions need no polling unless a decision count has
         // changed.
-        let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
-        let counts: Vec<_> = with_timers.iter().cloned().map(count).collect();
+        let count = |policy: &&Arc<Policy>| (policy.stats.counters.decisions(), Arc::clone(policy));
+        let counts: Vec<_> = with_timers.iter().map(count).collect();
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
 
-        if is_due(next_us) || counts.len() != seen.len() || !is_same {
-            match fire_due_timers(service, until_us, &mut pace).await {
-                Ok(due_us) => {
-                    next_us = due_us;
+        if limits.admit_any(&next) || counts.len() != seen.len() || !is_same {
+            match fire_due_timers(service, &limits, &mut pace).await {
+                Ok(due) => {
+                    next = due;
                     seen = counts;
                 }
                 Err(error) => {
@@ -105,26 +107,28 @@ async fn fire_timers(service: &RulesService) {
             }
         }
 
-        clocks.release(&with_timers, until_us, next_us);
-        if !is_due(next_us) {
+        for pack in packs {
+            clocks.release(&registry, pack, limits.of(pack), PackTime::earliest(&next, pack));
+        }
+        if !limits.admit_any(&next) {
             let _ = timeout(TIMER_TICK, clocks.advanced.notified()).await;
         }
     }
 }
 
-/// Fires the timers that are due by `until_us`, and returns the due time of the next one.
+/// Fires the timers that are due, and returns the due time of the next one in each queue.
 async fn fire_due_timers(
     service: &RulesService,
-    until_us: i64,
+    limits: &TimerLimits,
     pace: &mut TimerPace,
-) -> Result<Option<i64>, CallError> {
-    let found = system::call_each(&service.router, |_| TimersDue { until_us }).await?;
+) -> Result<Vec<PackTime>, CallError> {
+    let found = system::call_each(&service.router, |_| TimersDue { limits: limits.clone() }).await?;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let next_us = found.iter().filter_map(|due| due.next_us).min();
-    let Some(scope) = TimerScope::new(until_us, &found) else {
+    let mut next = Vec::from_iter(found.iter().flat_map(|due| due.next.clone()));
+    let Some(scope) = TimerScope::new(limits.clone(), &found) else {
         // A recorded failure must not be attributed to a later timer.
         pace.record_success();
-        return Ok(next_us);
+        return Ok(next);
     };
 
     loop {
@@ -149,8 +153,10 @@ async fn fire_due_timers(
         }
 
         // The clock may have been set back since the timers were examined.
-        if report.next_us.is_none_or(|due_us| due_us > until_us.min(clock::wall_us())) {
-            return Ok(next_us.into_iter().chain(report.next_us).min());
+        let current = TimerLimits { until_us: limits.until_us.min(clock::wall_us()), ..limits.clone() };
+        if !current.admit_any(&report.next) {
+            next.extend(report.next);
+            return Ok(next);
         }
     }
 }
@@ -209,12 +215,12 @@ async fn run_schedules(service: &Arc<RulesService>) {
 
             // A run needs the events that preceded it, which an import may have yet to apply.
             let due_us = *due_since.entry(policy.id.full_name.clone()).or_insert_with(clock::wall_us);
-            if service.import_clocks.reached_us(slice::from_ref(&policy)) < due_us {
+            let registry = service.router.registry();
+            if service.import_clocks.reached_us(&registry, &policy.id.pack) < due_us {
                 continue;
             }
             due_since.remove(&policy.id.full_name);
 
-            let registry = service.router.registry();
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => {
                     done.insert(policy.id.full_name.clone(), run);
