@@ -18,6 +18,9 @@ pub const POLICY: &str = "tollgate_policy";
 pub const ACTION: &str = "tollgate_action";
 pub const ORIGIN: &str = "tollgate_origin";
 
+/// The origin of an event that the calling procedure refused.
+pub const REFUSAL: &str = "refusal";
+
 /// The columns that a reader adds to the decisions, from the changes.
 pub const LABEL: &str = "tollgate_label";
 pub const LABEL_TIME: &str = "tollgate_label_time";

@@ -13,7 +13,7 @@ fn export_counts_files_and_lost_rows() {
         wait_for_events(&server, "first", count as u64);
     }
 
-    let files = files_in(lake.path()).len();
+    let files = files_in(&lake.path().join("events")).len();
     let metrics = http::get(server.http, "/metrics").unwrap().body;
     let line =
         format!("tollgate_export_files_total{{export=\"first\",stream=\"EVENTS\",partition=\"0\"}} {files}");

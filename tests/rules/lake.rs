@@ -75,7 +75,8 @@ impl Shop {
     fn settings(&self, keys: &str) -> Settings {
         let export =
             format!("[[export]]\nname = 'lake'\nto = {:?}\nevery_ms = 20\n{keys}\n", self.path("lake"));
-        Settings { packs: vec![self.path("shop")], dynamic_sections: export, ..Settings::default() }
+        let sections = "[snapshot]\ninline_bytes = 0\n";
+        Settings { packs: vec![self.path("shop")], sections, dynamic_sections: export, ..Settings::default() }
     }
 
     fn run(&self, server: &Server, arguments: &str) -> String {
@@ -145,6 +146,13 @@ impl Shop {
 
         assert_eq!(found.len(), expected.len());
         found.len()
+    }
+
+    /// Returns the warnings of a training set from the lake.
+    fn warnings(&self, server: &Server) -> String {
+        let mut command =
+            server.command(&["rules", "export", "shop", "--events=lake", "--output=set.parquet"]);
+        String::from_utf8(command.current_dir(self.0.path()).output().unwrap().stderr).unwrap()
     }
 
     fn restore(&self, backup: &str, settings: &Settings) -> Server {
@@ -233,6 +241,11 @@ fn history_and_unflagged_decisions_are_exported_once() {
         pay(&server, "p", 0..15);
         shop.label(&server, "p0", "fraud", "10:02:30");
         server.post_ok("/api/v1/packs/shop/policies/pay/labels", &json!({ "labels": [["p3", "ok"]] }));
+
+        // The snapshot moves the history to disk.
+        server.post_ok("/api/v1/admin/snapshot", &json!({}));
+        let files = files_in(&server.data_directory().join("snapshots"));
+        assert!(files.iter().any(|file| file.extension().is_some_and(|extension| extension == "sst")));
 
         server.kill();
         server.change_config("SCORES", "PAYS");
@@ -360,10 +373,123 @@ fn history_outlives_its_ttl_until_exported_and_a_trimmed_backlog_is_reported() {
     wait::until_true(|| server.volt_sql("SELECT COUNT(*) FROM brief") == Some(Value::BigInt(0))).unwrap();
     assert_eq!(server.volt_sql("SELECT COUNT(*) FROM pays"), Some(Value::BigInt(25)));
 
+    shop.run(&server, "backup backup");
+    let mut restore = server.command(&["restore", "backup", "--data-dir=copy", "--partitions=2"]);
+    let errors = restore.current_dir(shop.0.path()).output().unwrap().stderr;
+    assert!(String::from_utf8(errors).unwrap().contains("still writing its history"));
+
     fs::remove_file(shop.path("lake/pays")).unwrap();
     wait::until_true(|| server.volt_sql("SELECT COUNT(*) FROM pays") == Some(Value::BigInt(0))).unwrap();
     wait_for(&server, "lake", "TOLLGATE_JOURNAL", |lines| {
         let lost: u64 = lines.iter().map(|line| line["lost_rows"].as_u64().unwrap()).sum();
         lost >= 16 && lost + shop.rows("pays").len() as u64 == 25
     });
+}
+
+#[test]
+fn writes_that_bypass_the_policy_are_reported_to_readers() {
+    let statements = [
+        "UPDATE pays SET label = 'fraud' WHERE id = 'p1'",
+        "INSERT INTO pays (account, at, id, shop, cents) VALUES ('bob', NOW, 'loaded', 'shop0', 1)",
+        "DELETE FROM pays WHERE id = 'p1'",
+        "TRUNCATE TABLE pays",
+    ];
+    let shop = Shop::new(false);
+    let server = Server::with(&shop.settings("packs = ['shop']"));
+    pay(&server, "p", 0..3);
+    shop.label(&server, "p0", "fraud", "12:00:00");
+    server.post("/api/v1/sql", &json!({ "sql": "UPDATE pays SET cents = 1; UPDATE pays SET cents = NULL" }));
+    pay(&server, "p", 3..4);
+    shop.wait_for_rows("pays", 4);
+    assert!(!shop.warnings(&server).contains("SQL"));
+
+    let edits = || shop.rows("tollgate_changes").iter().filter(|row| row["kind"] == "edit".into()).count();
+    for (earlier, statement) in statements.into_iter().enumerate() {
+        sql(&server, statement);
+        wait::until_true(|| edits() > earlier).expect(statement);
+    }
+    assert!(shop.warnings(&server).contains("that SQL or `tollgate load` wrote to pays"));
+
+    // Rows and labels that precede the export are noticed too.
+    for statement in &statements[..2] {
+        let shop = Shop::new(false);
+        let mut server = Server::with(&shop.settings("tables = ['SCORES']"));
+        pay(&server, "p", 0..3);
+        sql(&server, statement);
+        server.kill();
+        server.change_config("SCORES", "PAYS");
+        server.restart();
+        wait::until_true(|| shop.warnings(&server).contains("that SQL or")).expect(statement);
+    }
+}
+
+#[test]
+fn refused_events_are_only_history() {
+    let shop = Shop::new(false);
+    shop.write(
+        "events.csv",
+        "id,account,shop,cents,at,tollgate_event,tollgate_action,tollgate_origin,tollgate_label
+a,ann,shop,1,2025-03-01T10:00:00Z,1,REFUSE,refusal,
+b,ann,shop,2,2025-03-01T10:01:00Z,2,APPROVE,live,\n",
+    );
+
+    // A rule that reads earlier actions makes the run use a store.
+    let refused = r#"refused = 'payer.pays.within("1d").filter(p, p.action == "REFUSE").size()'"#;
+    for (feature, column) in [("", "spent"), (refused, "refused")] {
+        shop.write("shop/pay.toml", &format!("{POLICY}{feature}"));
+        let server = Server::prepare(&Settings::default());
+        shop.run(&server, "rules export shop --events events.csv --output set.parquet");
+        assert_eq!(texts(&read(&shop.path("set.parquet")), &["id", column]), ["b 1"]);
+    }
+}
+
+#[test]
+fn restored_copy_waits_for_the_original_and_either_can_take_over() {
+    let is_waiting =
+        |lines: &[&Json]| lines[0]["last_error"].to_string().contains("another copy of this database");
+    for partitions in [4, 3] {
+        let shop = Shop::new(false);
+        let settings = shop.settings("packs = ['shop']");
+        let mut original = Server::with(&settings);
+        pay(&original, "p", 0..5);
+        shop.wait_for_rows("pays", 5);
+        shop.run(&original, "backup backup");
+        pay(&original, "p", 5..10);
+
+        let copy = shop.restore("backup", &Settings { partitions, ..settings });
+        wait_for(&copy, "lake", "TOLLGATE_JOURNAL", is_waiting);
+        pay(&original, "p", 10..15);
+        assert_eq!(shop.check_training_set(&original), 15);
+
+        original.kill();
+        assert_eq!(shop.check_training_set(&copy), 5);
+
+        // The decisions of a copy with other partitions have another source, and would remain.
+        pay(&copy, "copy", if partitions == 4 { 20..22 } else { 0..0 });
+        shop.check_training_set(&copy);
+        drop(copy);
+        original.restart();
+        assert_eq!(shop.check_training_set(&original), 15);
+    }
+}
+
+#[test]
+fn renamed_export_does_not_repeat_decisions() {
+    let shop = Shop::new(false);
+    let mut server = Server::with(&shop.settings("packs = ['shop']"));
+    pay(&server, "p", 0..5);
+    shop.wait_for_rows("pays", 5);
+
+    let mut rename = |from: &str, to: &str| {
+        server.kill();
+        server.change_config(&format!("name = '{from}'"), &format!("name = '{to}'"));
+        server.restart();
+        pay(&server, to, 0..1);
+        let status = wait_for(&server, to, "TOLLGATE_JOURNAL", |lines| lines[0]["state"] != "starting");
+        status["last_error"].to_string()
+    };
+    assert!(rename("lake", "pond").contains("the export lake has already written PAYS"));
+    rename("pond", "lake");
+    assert_eq!(shop.check_training_set(&server), 7);
+    shop.wait_for_rows("pays", 7);
 }

@@ -25,7 +25,7 @@ use tollgate_rules::{
     runtime::{
         decision_ids, journal,
         label_times::Horizon,
-        labels, retention,
+        labels, output_rows, retention,
         stored_decision::{DecisionExtras, IdentifiedDecision, ImportOrigin, LabelRecord, StoredDecision},
         system_tables::{Partitions, decision_in},
     },
@@ -38,7 +38,7 @@ use tollgate_schema::{
     types::Type,
     value::Value,
 };
-use tollgate_storage::{KeyCheck, Store, dynamic};
+use tollgate_storage::Store;
 
 message! {
     /// An event to import.
@@ -485,7 +485,7 @@ pub(crate) fn insert_row(
 ) -> Result<(), Abort> {
     let at_us = decision.at_us;
     let action = &*decision.evaluation.action;
-    Ok(dynamic::insert_columns(store, table.table, at_us, KeyCheck::Full, |position, writer| {
+    output_rows::insert_event_row(store, table, at_us, |position, writer| {
         if let Some(label) = label
             && table.label == Some(position)
         {
@@ -512,5 +512,5 @@ pub(crate) fn insert_row(
             },
             Some(ColumnSource::Default) | None => writer.put_default(at_us),
         }
-    })?)
+    })
 }

@@ -24,11 +24,26 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::TableId,
     decision_tables::{DecisionRow, LabelRow},
+    record::column_value,
 };
 use tollgate_storage::ReadSnapshot;
 
 /// A consumer of entries, each with its commit time.
 pub type EntrySink<'s> = &'s mut dyn FnMut(Entry, i64) -> Result<(), Abort>;
+
+/// A number of events.
+#[derive(Default)]
+struct Counts {
+    all: u64,
+    labeled: u64,
+}
+
+impl Counts {
+    fn add(&mut self, is_labeled: bool) {
+        self.all += 1;
+        self.labeled += u64::from(is_labeled);
+    }
+}
 
 /// The history of one partition.
 pub struct History<'v> {
@@ -72,7 +87,8 @@ impl<'v> History<'v> {
         let Some(table) = catalog.find(subject) else { return Ok(()) };
         let mut writers = policies.iter().filter(|policy| policy.stores_decisions());
         if let Some(policy) = writers.find(|policy| policy.event.table_name == subject) {
-            return self.events(policy, table, progress, &mut in_range);
+            let is_edited = self.events(policy, table, progress, &mut in_range)?;
+            return if is_edited { sink(Entry::edit(subject, self.now_us), self.now_us) } else { Ok(()) };
         }
         if self.partition > 0 && catalog.is_replicated(table) {
             return Ok(());
@@ -83,13 +99,14 @@ impl<'v> History<'v> {
         })
     }
 
+    /// Produces the decisions and labels of a table. Returns whether it has more rows or labels than those.
     fn events(
         &self,
         policy: &Policy,
         table: TableId,
         progress: &mut dyn Progress,
         sink: EntrySink<'_>,
-    ) -> Result<(), Abort> {
+    ) -> Result<bool, Abort> {
         let snapshots = self.snapshot.snapshots;
         let name = &policy.event.table_name;
         let labels = snapshots[0].reader(policy.sources.records.labels);
@@ -99,6 +116,7 @@ impl<'v> History<'v> {
             in_memory.entry(id_of(LabelRow(row.row()).id())).or_default().push(row);
         }
 
+        let mut decisions = Counts::default();
         self.snapshot.visit(policy.sources.records.decisions, true, progress, |row| {
             let row = DecisionRow(row);
             let id = id_of(row.id());
@@ -117,6 +135,7 @@ impl<'v> History<'v> {
             log.sort_by_key(|record| record.recorded_us);
             log.extend(decision.extras.labels.iter().cloned());
 
+            decisions.add(!log.is_empty());
             for (index, record) in log.iter().enumerate() {
                 for entry in Entry::labels(policy, &id, &decision, &log[..=index]) {
                     sink(entry, record.recorded_us.max(stored_us))?;
@@ -126,13 +145,20 @@ impl<'v> History<'v> {
             Ok(())
         })?;
 
-        let Some(rows) = EventRows::new(policy, self.snapshot.catalog()) else { return Ok(()) };
-        self.snapshot.visit(table, true, progress, |row| match rows.decision(row, snapshots)? {
-            Some(decision) => {
-                sink(Entry::decision(name, &rows.decision_id(row), &decision), decision.decided_us)
-            }
-            None => Ok(()),
-        })
+        let unflagged = EventRows::new(policy, self.snapshot.catalog());
+        let definition = self.snapshot.catalog().table(table);
+        let mut rows = Counts::default();
+        self.snapshot.visit(table, true, progress, |row| {
+            let is_set = |column| column_value(definition, row, column) != definition.columns[column].default;
+            rows.add(policy.event.label.is_some_and(is_set));
+
+            let Some(unflagged) = &unflagged else { return Ok(()) };
+            let Some(decision) = unflagged.decision(row, snapshots)? else { return Ok(()) };
+            decisions.add(false);
+            sink(Entry::decision(name, &unflagged.decision_id(row), &decision), decision.decided_us)
+        })?;
+
+        Ok(rows.all > decisions.all || rows.labeled > decisions.labeled)
     }
 
     fn list(&self, list: &str, progress: &mut dyn Progress, sink: EntrySink<'_>) -> Result<(), Abort> {

@@ -53,6 +53,8 @@ pub struct PastEvent<'r> {
     pub label_known_us: Option<i64>,
     /// The action that was originally taken.
     pub action: Option<&'r str>,
+    /// Whether the calling procedure refused the event, which is then only history.
+    pub is_refusal: bool,
 }
 
 /// The source of an event field.
@@ -467,9 +469,9 @@ impl ColumnMapping {
 
     /// Returns the indexes of all columns that [`ColumnMapping::read`] reads.
     pub fn used_columns(&self) -> impl Iterator<Item = usize> {
-        let policy = self.exported.as_ref().and_then(|columns| columns.policy);
-        let others = [self.label.map(|(column, _)| column), self.label_time, self.action, policy];
-        self.event_columns().into_iter().chain(others.into_iter().flatten())
+        let exported = self.exported.iter().flat_map(|columns| [columns.policy, columns.origin]);
+        let others = [self.label.map(|(column, _)| column), self.label_time, self.action];
+        self.event_columns().into_iter().chain(exported.chain(others).flatten())
     }
 
     /// Converts a row. `cell` returns the text of a column, or `None` for NULL. `number` counts the rows of
@@ -559,7 +561,7 @@ impl ColumnMapping {
         }
 
         let action = self.action.and_then(text_in).map(|(_, text)| text);
-        Ok(PastEvent { values, at_us, label, label_known_us, action })
+        Ok(PastEvent { values, at_us, label, label_known_us, action, is_refusal: false })
     }
 
     /// Derives an ID from a row's number and fields. Labels are left out because they can change. With

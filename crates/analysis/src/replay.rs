@@ -87,7 +87,7 @@ pub(crate) struct StoredOrigin<'a> {
 
 pub(crate) enum ReplayOutcome<'p> {
     Decided(Evaluation<'p>),
-    /// The event is outside the period and was written with its stored decision.
+    /// The event is outside the period or was refused, and was written with its original decision.
     Copied,
     /// The event could not be written, for example because it violates a constraint.
     Rejected(Abort),
@@ -169,6 +169,11 @@ impl Sandbox {
 
             self.write(policy, decided, origin, None)?;
             return Ok(ReplayOutcome::Copied);
+        }
+
+        if decided.decision.extras.is_refusal && matches!(origin, Origin::File(_)) {
+            let written = self.write(policy, decided, origin, None);
+            return Ok(written.map_or_else(ReplayOutcome::Rejected, |()| ReplayOutcome::Copied));
         }
 
         let (mut evaluation, hits) = self.evaluate(policy, &decided.decision, origin)?;

@@ -1,5 +1,5 @@
 //! Tracks the event tables in which a transaction has updated or deleted rows. Such an *edit* can leave a
-//! decision without a matching event row. Also collects the writes to the entity tables that are exported.
+//! decision without a matching event row. Also collects the writes to the tables that are exported.
 
 use crate::Store;
 use tollgate_schema::{
@@ -7,11 +7,12 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
 };
 
-/// A write to a journaled table, other than an event table.
+/// A write to a journaled table.
 #[derive(Debug)]
 pub struct RowWrite {
     pub table: TableId,
-    pub row: RowBuf,
+    /// The row, or `None` for one or more edits of an event table, which include inserts.
+    pub row: Option<RowBuf>,
     pub is_deleted: bool,
     /// The end of the undo log after the write.
     pub(crate) undo_end: u64,
@@ -36,20 +37,21 @@ impl Store {
     /// Returns whether the writes to a table must be collected.
     #[inline]
     pub(crate) fn tracks_rows(&self, table: TableId) -> bool {
-        self.shapes[usize::from(table)].may_hold_entities
+        let shape = &self.shapes[usize::from(table)];
+        (shape.may_hold_entities || shape.has_decisions)
             && self.is_journaled(&self.catalog().table(table).name)
     }
 
     /// Notes a write. Call this after pushing the undo record.
     #[inline]
     pub(crate) fn track_row(&mut self, table: TableId, row: RowRef<'_>, is_deleted: bool) {
-        if self.tracks_rows(table) {
-            self.row_writes.push(RowWrite {
-                table,
-                row: row.to_buf(),
-                is_deleted,
-                undo_end: self.undo.end(),
-            });
+        if !self.tracks_rows(table) {
+            return;
+        }
+
+        let row = (!self.shapes[usize::from(table)].has_decisions).then(|| row.to_buf());
+        if row.is_some() || self.row_writes.last().is_none_or(|last| last.table != table) {
+            self.row_writes.push(RowWrite { table, row, is_deleted, undo_end: self.undo.end() });
         }
     }
 

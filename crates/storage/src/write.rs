@@ -225,6 +225,7 @@ impl Store {
         if is_found && self.is_recording {
             Effect::DeleteEqual { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, Some(row), None);
+            self.track_row(table, row, true);
             self.track_edit(table);
         }
         Ok(is_found)

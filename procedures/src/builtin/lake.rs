@@ -36,6 +36,8 @@ const RESTORE_ROW: &str = "";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LakeState {
     pub timeline: Timeline,
+    /// The directory or bucket.
+    pub destination: String,
     /// The ID of the last claimed batch.
     pub last_batch: i64,
     /// That batch, until it is confirmed.
@@ -168,10 +170,17 @@ impl LakeState {
             }
         }
 
+        let previous = std::mem::replace(&mut self.timeline, timeline);
+        self.undo(vec![previous.source], after, now_us);
+    }
+
+    /// Undoes the batches of `sources` that follow the batch `after`, and gives the timeline a new ID.
+    fn undo(&mut self, sources: Vec<String>, after: i64, now_us: i64) {
         // An empty batch ends the range, so that the next one is outside it.
-        self.last_batch = now_us.max(self.last_batch + 1);
-        self.undone.push(Undone { source: self.timeline.source.clone(), after, before: self.last_batch });
-        self.timeline = Timeline { id: self.last_batch, ..timeline };
+        let before = now_us.max(self.last_batch + 1);
+        self.undone.extend(sources.into_iter().map(|source| Undone { source, after, before }));
+        self.last_batch = before;
+        self.timeline.id = before;
         self.owes_restore = true;
     }
 
@@ -210,7 +219,17 @@ system_call! {
         export: String,
         source: String,
         epoch: u64,
+        destination: String,
         subjects: Vec<String>,
+    }
+}
+
+system_call! {
+    /// Undoes the batches that another copy of the database has written to `sources` since the last batch of
+    /// this one. Runs in partition 0, and returns the new state.
+    LakeTakeOver("@LakeTakeOver") -> LakeState {
+        export: String,
+        sources: Vec<String>,
     }
 }
 
@@ -235,6 +254,7 @@ pub(super) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system_multi(start).freeing_space(),
         Procedure::system_multi(follow).freeing_space(),
+        Procedure::system(take_over).freeing_space(),
         Procedure::system(claim).freeing_space(),
         Procedure::system_multi(confirm).freeing_space(),
     ]
@@ -280,11 +300,13 @@ fn start(tx: &mut MultiTx<'_>, call: LakeStart) -> Result<(), Abort> {
 }
 
 fn follow(tx: &mut MultiTx<'_>, call: LakeFollow) -> Result<LakeState, Abort> {
-    let LakeFollow { export, source, epoch, subjects } = call;
+    let LakeFollow { export, source, epoch, destination, subjects } = call;
     let now_us = tx.now_us();
     let restored_us = load(&tx.partition(0), RESTORE_ROW)?.timeline.restored_us;
     let mut state = load(&tx.partition(0), &export)?;
     state.enter(Timeline { source, epoch, restored_us, id: 0 }, tx.partitions() as u16, now_us);
+    state.destination = destination;
+    check_exclusive(&tx.partition(0), &state, &subjects)?;
 
     if state.subjects.is_empty() && !subjects.is_empty() {
         for partition in 0..tx.partitions() {
@@ -304,6 +326,32 @@ fn follow(tx: &mut MultiTx<'_>, call: LakeFollow) -> Result<LakeState, Abort> {
 
     save(&mut tx.partition(0), &export, &state)?;
     publish_subjects(tx)?;
+    Ok(state)
+}
+
+/// Fails if an export is about to repeat an event table that another has written to the same destination.
+fn check_exclusive(tx: &Tx<'_>, state: &LakeState, subjects: &[String]) -> Result<(), Abort> {
+    let catalog = tx.store().catalog();
+    let added = subjects.iter().filter(|name| !state.subjects.contains_key(*name));
+    for table in added.filter(|name| catalog.decision_table_of(DecisionTable::Decisions, name).is_some()) {
+        let mut others =
+            load_all(tx)?.into_iter().filter(|(_, other)| other.destination == state.destination);
+        if let Some((name, _)) = others.find(|(_, other)| other.subjects.contains_key(table)) {
+            return Err(Abort::user(format!(
+                "the export {name} has already written {table} to {}, so its decisions would appear twice; \
+                 use that name, or another destination",
+                state.destination
+            )));
+        }
+    }
+
+    Ok(())
+}
+
+fn take_over(tx: &mut Tx<'_>, call: LakeTakeOver) -> Result<LakeState, Abort> {
+    let mut state = load(tx, &call.export)?;
+    state.undo(call.sources, state.last_batch, tx.now_us());
+    save(tx, &call.export, &state)?;
     Ok(state)
 }
 
@@ -377,10 +425,19 @@ fn publish_subjects(tx: &mut MultiTx<'_>) -> Result<(), Abort> {
 /// Returns whether an export has yet to read the history of a table, which must not expire until then.
 pub fn awaits_export(store: &Store, table: TableId) -> bool {
     let name = &store.catalog().table(table).name;
+    has_history(store, |subject| subject == name)
+}
+
+/// Returns whether an export has yet to read the history of any subject.
+pub fn is_exporting_history(store: &Store) -> bool {
+    has_history(store, |_| true)
+}
+
+fn has_history(store: &Store, is_wanted: impl Fn(&str) -> bool) -> bool {
     let mut rows = store.catalog().find(JOURNALED_TABLE).into_iter().flat_map(|table| store.scan(table));
     rows.any(|row| {
         let row = TollgateJournaledRef::from(row.row());
-        row.name() == name && row.has_history() != 0
+        is_wanted(row.name()) && row.has_history() != 0
     })
 }
 

@@ -16,6 +16,7 @@ pub(super) struct ExportedColumns {
     /// The column of each of the event's values.
     pub(super) values: Vec<Option<usize>>,
     pub(super) policy: Option<usize>,
+    pub(super) origin: Option<usize>,
     /// The columns of the commit time and the offset.
     order: [Option<usize>; 2],
     /// The full names of the other policies that write the same table.
@@ -44,9 +45,17 @@ impl ColumnMapping {
             let is_required = [Some(event.time), Some(event.home), event.id].contains(&Some(position));
             (event.names[position].as_str(), is_required)
         });
-        let warnings = header.check(&Vec::from_iter(missing), &[])?;
+        let mut warnings = header.check(&Vec::from_iter(missing), &[])?;
 
         let find = |name: &str| headers.iter().position(|header| header == name);
+        if find(lake::LABEL).is_none() {
+            warnings.push(
+                "the events are the raw files of an export, without its labels, erasures and restores; read \
+                 them with tollgate.spark.read_lake"
+                    .to_string(),
+            );
+        }
+
         let label_type = event.label.map(|column| catalog.table(event.table).columns[column].column_type);
         let writers =
             policies.iter().filter(|other| other.stores_decisions() && other.event.table == event.table);
@@ -69,6 +78,7 @@ impl ColumnMapping {
             exported: Some(ExportedColumns {
                 values,
                 policy: find(lake::POLICY),
+                origin: find(lake::ORIGIN),
                 order: [lake::TIME, lake::OFFSET].map(find),
                 siblings: siblings.collect(),
             }),
@@ -136,6 +146,7 @@ impl ColumnMapping {
                 };
         }
 
-        Ok(PastEvent { values, at_us, label, label_known_us, action: self.action.and_then(cell) })
+        let is_refusal = columns.origin.and_then(&cell) == Some(lake::REFUSAL);
+        Ok(PastEvent { values, at_us, label, label_known_us, action: self.action.and_then(cell), is_refusal })
     }
 }

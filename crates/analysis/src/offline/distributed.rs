@@ -333,7 +333,7 @@ impl<'p> Job<'p> {
         run.replay(Needs::Observations, &mut Unwatched, &mut |_, _| {}, &mut |event| {
             let mut observations = run.carried(event.entry)?;
             observations.values.resize(queries.len(), Default::default());
-            for query in (0..queries.len()).filter(|query| queries[*query]) {
+            for query in (0..queries.len()).filter(|query| queries[*query] && !event.entry.is_refusal) {
                 observations.values[query].clone_from(&event.observations.values[query]);
             }
 

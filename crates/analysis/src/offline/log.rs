@@ -45,6 +45,8 @@ pub(super) struct Entry<'a> {
     pub(super) policy: usize,
     /// Whether the event only serves as history, because another task reports it.
     pub(super) is_overlap: bool,
+    /// Whether the event only serves as history, because the calling procedure refused it.
+    pub(super) is_refusal: bool,
     pub(super) label: Option<&'a str>,
     pub(super) action: Option<&'a str>,
     /// The encoded observations that earlier tasks have made, if any.
@@ -81,7 +83,7 @@ impl<'a> Entry<'a> {
         bytes.extend(self.location.file.to_le_bytes());
         bytes.extend(self.location.line.to_le_bytes());
         bytes.extend((self.policy as u16).to_le_bytes());
-        bytes.push(self.is_overlap.into());
+        bytes.extend([self.is_overlap, self.is_refusal].map(u8::from));
 
         push_slice(self.label.unwrap_or_default().as_bytes(), bytes);
         push_slice(self.action.unwrap_or_default().as_bytes(), bytes);
@@ -102,6 +104,7 @@ impl<'a> Entry<'a> {
             },
             policy: u16::from_le_bytes(take(bytes)).into(),
             is_overlap: take(bytes) == [1],
+            is_refusal: take(bytes) == [1],
             label: text(take_slice(bytes)),
             action: text(take_slice(bytes)),
             observations: take_slice(bytes),
@@ -152,6 +155,7 @@ impl<'p> Codec<'p> {
             location: Location::default(),
             policy,
             is_overlap: false,
+            is_refusal: event.is_refusal,
             label: event.label.as_deref(),
             action: event.action.map(|action| past_action(logic, action).0),
             observations: &[],

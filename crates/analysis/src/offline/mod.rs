@@ -221,7 +221,7 @@ impl<'p> OfflineRun<'p> {
             columns: Cow::from(&event.columns),
             observations: Cow::default(),
             evaluation: evaluation_of(policy, entry.action.unwrap_or_default().into()),
-            extras: DecisionExtras::default(),
+            extras: DecisionExtras { is_refusal: entry.is_refusal, ..DecisionExtras::default() },
         }
     }
 
@@ -265,7 +265,7 @@ impl<'p> OfflineRun<'p> {
 
             pass.progress.step()?;
             let is_new = index >= pass.next;
-            let is_reported = is_new && entry.at_us() >= self.period.start && !entry.is_overlap;
+            let is_reported = is_new && self.reports(entry);
             let (observes, decides) = match pass.needs {
                 _ if windows.is_none() => (true, true),
                 Needs::Observations => (is_reported, false),
@@ -289,17 +289,16 @@ impl<'p> OfflineRun<'p> {
             };
 
             let (evaluation, rejection) = match outcome {
-                Ok(None) => (None, None),
+                Ok(None | Some(ReplayOutcome::Copied)) => (None, None),
                 Ok(Some(ReplayOutcome::Decided(evaluation))) => (Some(evaluation), None),
                 Ok(Some(ReplayOutcome::Rejected(error))) => (None, Some(error)),
-                Ok(Some(ReplayOutcome::Copied)) => unreachable!("only stored decisions are copied"),
                 // Running totals may stay within the budget that a scan exceeds.
                 Err(_) if windows.is_some() => return Ok(false),
                 Err(error) => return Err(self.failure(entry, error)),
             };
 
-            if let Some(error) = rejection {
-                self.reject(entry, &error, is_new, pass)?;
+            if let Some(error) = &rejection {
+                self.reject(entry, error, is_new, pass)?;
             } else if observes && is_reported {
                 let evidence = Evidence::new(policy, &decided.decision, entry.label, self.clock());
                 let observations = state.sandbox.observations();
@@ -315,15 +314,21 @@ impl<'p> OfflineRun<'p> {
                 return Ok(false);
             }
 
+            if windows.is_none() && rejection.is_none() {
+                state.schedule(index, entry, &bytes, evaluation.as_ref().map(|it| &*it.action));
+            }
             if let Some(evaluation) = evaluation {
-                if windows.is_none() {
-                    state.schedule(index, entry, &bytes, &evaluation.action);
-                }
                 state.sandbox.reclaim(decided, evaluation);
             }
         }
 
         Ok(true)
+    }
+
+    /// Returns whether the consumer receives an event. A later stage needs refusals for its own histories.
+    fn reports(&self, entry: &Entry<'_>) -> bool {
+        let is_history = entry.is_overlap || entry.is_refusal && !matches!(self.share, Share::Observe { .. });
+        entry.at_us() >= self.period.start && !is_history
     }
 
     /// Returns the way to evaluate an event, and loads the observations that it carries.

@@ -72,8 +72,9 @@ impl<'r> State<'r> {
         Ok(State { run, sandbox, tasks: BinaryHeap::new(), lifetimes: lifetimes.collect() })
     }
 
-    /// Schedules the tasks of the event at `index`, which `bytes` encodes and whose decision was `action`.
-    pub(super) fn schedule(&mut self, index: u64, entry: &Entry<'_>, bytes: &[u8], action: &str) {
+    /// Schedules the tasks of the event at `index`, which `bytes` encodes. `action` is the result of its
+    /// rules, if they ran.
+    pub(super) fn schedule(&mut self, index: u64, entry: &Entry<'_>, bytes: &[u8], action: Option<&str>) {
         let policy = self.run.log.codec.policy(entry);
         let Lifetime { reads_labels, ttl_us, retention_us } = self.lifetimes[entry.policy];
         let after = |age_us: i64| entry.at_us().saturating_add(age_us);
@@ -96,7 +97,7 @@ impl<'r> State<'r> {
         }
 
         for (number, follow_up) in policy.follow_ups.iter().enumerate() {
-            if follow_up.rules.logic.has_side_effects() {
+            if let Some(action) = action.filter(|_| follow_up.rules.logic.has_side_effects()) {
                 schedule(after(follow_up.delay_us), Change::FollowUp(number, action.to_string()));
             }
         }

@@ -93,6 +93,11 @@ impl Summary {
         self.times_us = Some((self.times_us.map_or(at_us, |(first_us, _)| first_us), at_us));
         self.latest_us = self.latest_us.max(Some(at_us)).max(known_us);
 
+        self.replayed += u64::from(at_us < period.end);
+        if entry.is_refusal {
+            return;
+        }
+
         let outcome = entry.action.map(|action| past_action(&policy.logic, action).1);
         if let Some(action) = entry.action.filter(|_| outcome == Some(Outcome::None)) {
             add_text(&mut self.unknown_actions, action);
@@ -102,7 +107,6 @@ impl Summary {
         }
 
         let is_fraud = policy.event.is_fraud(entry.label);
-        self.replayed += u64::from(at_us < period.end);
         self.selected += u64::from(period.contains(&at_us));
         self.selected_frauds += u64::from(period.contains(&at_us) && is_fraud);
 

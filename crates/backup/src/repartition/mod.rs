@@ -23,7 +23,7 @@ use std::{
 use tollgate_cluster::replica::{FOUNDING_INDEX, Position};
 use tollgate_engine::partition::Partition;
 use tollgate_procedures::builtin::{
-    cell,
+    cell, lake,
     tables::{TollgateGroupsRef, TollgateSessionsRef},
 };
 use tollgate_schema::{
@@ -91,6 +91,13 @@ impl Repartition<'_> {
         progress: &mut dyn Progress,
     ) -> Result<(Vec<Store>, Vec<String>)> {
         let catalog = sources[0].catalog();
+        if lake::is_exporting_history(sources[0]) {
+            bail!(
+                "a Parquet export is still writing its history, which it would repeat in other partitions; \
+                 restore without --partitions or a cell, let the export finish, and take a new backup"
+            );
+        }
+
         let tables = || (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view());
         let rows = |id| sources.iter().map(|store| store.count(id)).sum::<u64>();
         progress.begin_rows("moving", tables().map(|(id, _)| rows(id)).sum());

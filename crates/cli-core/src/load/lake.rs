@@ -7,13 +7,10 @@ use anyhow::{Context, Result};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::Once,
 };
 use tollgate_rules::{model::text_of, runtime::journal::key_hash};
 use tollgate_schema::{
-    lake::{
-        BATCH, CHANGES, DATE, ERASURES, EVENT, LABEL, LABEL_TIME, OFFSET, ORIGIN, RESTORES, SOURCE, TIME,
-    },
+    lake::{BATCH, CHANGES, DATE, ERASURES, EVENT, LABEL, LABEL_TIME, OFFSET, RESTORES, SOURCE, TIME},
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -39,7 +36,6 @@ pub(super) struct Lake {
     /// The positions of the source, the batch and the commit time in the dataset's rows.
     positions: [usize; 3],
     event: Option<usize>,
-    origin: Option<usize>,
     restores: BTreeMap<String, Restore>,
     erased_events: BTreeSet<String>,
     /// The time of the last erasure, by column and key hash.
@@ -90,12 +86,7 @@ impl Lake {
         let directory = path.ancestors().find(|path| path.is_dir() && !is_day(path)).unwrap_or(&path);
         let Some((root, dataset)) = directory.parent().zip(directory.file_name()) else { return Ok(None) };
 
-        let mut lake = Lake {
-            positions: [source, batch, time],
-            event: find(EVENT),
-            origin: find(ORIGIN),
-            ..Lake::default()
-        };
+        let mut lake = Lake { positions: [source, batch, time], event: find(EVENT), ..Lake::default() };
         lake.read_restores(root)?;
 
         let names = [SOURCE, BATCH, TIME, EVENT, "name", "field", "key_hash"];
@@ -116,7 +107,7 @@ impl Lake {
             && find(LABEL).is_none()
             && ![CHANGES, ERASURES].iter().any(|it| dataset == *it)
         {
-            lake.labels = Some(lake.read_labels(root)?);
+            lake.labels = Some(lake.read_labels(root, &dataset.to_string_lossy())?);
             columns.extend([(LABEL.to_string(), VARCHAR_DEFAULT), (LABEL_TIME.to_string(), Type::Timestamp)]);
         }
 
@@ -136,15 +127,21 @@ impl Lake {
         })
     }
 
-    fn read_labels(&self, root: &Path) -> Result<BTreeMap<String, Label>> {
+    fn read_labels(&self, root: &Path, table: &str) -> Result<BTreeMap<String, Label>> {
         let mut labels = BTreeMap::<String, Label>::new();
         let mut replaced = 0_u64;
-        let names = [SOURCE, BATCH, TIME, OFFSET, EVENT, "kind", "is_latest", "value", "known_at"];
+        let mut edits = 0_u64;
+        let names = [SOURCE, BATCH, TIME, OFFSET, EVENT, "kind", "name", "is_latest", "value", "known_at"];
         visit(
             &root.join(CHANGES),
             names,
-            |[source, batch, time, offset, event, kind, is_latest, value, at]| {
-                if text(kind) != "label" || self.is_undone(source, batch) {
+            |[source, batch, time, offset, event, kind, name, is_latest, value, at]| {
+                if text(name) != table || self.is_undone(source, batch) {
+                    return;
+                }
+
+                edits += u64::from(text(kind) == "edit");
+                if text(kind) != "label" {
                     return;
                 }
 
@@ -165,6 +162,13 @@ impl Lake {
                 "the export has {count}; rules and models see only each event's latest label"
             ));
         }
+        if edits > 0 {
+            print_warning(&format!(
+                "the export lacks the rows and labels that SQL or `tollgate load` wrote to {table}; add them \
+                 with `tollgate rules import` and `tollgate rules label`"
+            ));
+        }
+
         Ok(labels)
     }
 
@@ -183,15 +187,6 @@ impl Lake {
         });
         if has_erased_key || self.is_undone(source, batch) || self.erased_events.contains(event) {
             return false;
-        }
-
-        if self.origin.is_some_and(|position| text(&row[position]) == "refusal") {
-            static WARNING: Once = Once::new();
-            WARNING.call_once(|| {
-                print_warning(
-                    "the export has events that a procedure refused, which the server does not evaluate",
-                );
-            });
         }
 
         if let Some(label) = self.labels.as_ref().and_then(|labels| labels.get(event)) {

@@ -190,6 +190,7 @@ impl<'s> BatchFiles<'s> {
             Kind::Later => "later",
             Kind::List => "list",
             Kind::Row => "row",
+            Kind::Edit => "edit",
         };
 
         let row = vec![
@@ -218,7 +219,7 @@ impl<'s> BatchFiles<'s> {
                 at.offset = import.position as u64;
                 "import"
             }
-            None if decision.extras.is_refusal => "refusal",
+            None if decision.extras.is_refusal => lake::REFUSAL,
             None => "live",
         };
         let features = if origin == "live" { self.features(own, &decision)? } else { None };

@@ -3,10 +3,12 @@
 //! - `progress`: the schedule of files.
 //! - `layout` and `files`: their names and columns.
 //! - `store`: atomic file creation at the destination.
+//! - `lease`: mutual exclusion between copies of a database.
 //! - `streams` and `tables`: the two threads of an export.
 
 mod files;
 mod layout;
+mod lease;
 mod progress;
 mod store;
 mod streams;

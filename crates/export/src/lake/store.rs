@@ -1,5 +1,5 @@
-//! The destination of a Parquet export: a directory or a bucket. Files are created atomically and never
-//! overwritten.
+//! The destination of a Parquet export: a directory or a bucket. Files are created atomically, and only
+//! leases are overwritten.
 
 use super::layout::FilePath;
 use anyhow::{Context, Result};
@@ -10,13 +10,16 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tollgate_backup::object_storage::{self, Bucket, NewFile, Retries};
+use tollgate_backup::object_storage::{self, Bucket, NewFile, NotFound, Retries};
 use tollgate_config::{StorageLocation, export::ExportConfig};
 use tollgate_sys::{clock, stop::StopSignal};
 
 /// The staging directory for incomplete files. It is outside the table directories, and the leading dot hides
 /// it from readers of the whole destination.
 const UNFINISHED: &str = ".unfinished";
+
+/// The directory of the [leases](super::lease).
+const LEASES: &str = ".leases";
 
 pub(super) enum FileStore {
     Directory { root: PathBuf, unfinished: PathBuf },
@@ -65,6 +68,42 @@ impl FileStore {
                 let file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary);
                 let file = file.with_context(|| format!("cannot write {}", path.display()))?;
                 Ok(Box::new(StagedFile { file, temporary, path }))
+            }
+        }
+    }
+
+    /// Returns the content of a source's lease, if it has one.
+    pub(super) fn read_lease(&self, source: &str) -> Result<Option<Vec<u8>>> {
+        let name = format!("{LEASES}/{source}");
+        match self {
+            FileStore::Bucket(bucket) => match bucket.get(&name) {
+                Err(error) if error.is::<NotFound>() => Ok(None),
+                content => Ok(Some(content?.into())),
+            },
+            FileStore::Directory { root, .. } => match fs::read(root.join(&name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                content => {
+                    content.map(Some).with_context(|| format!("cannot read {name} in {}", root.display()))
+                }
+            },
+        }
+    }
+
+    /// Replaces the lease of a source.
+    pub(super) fn write_lease(&self, source: &str, content: &[u8]) -> Result<()> {
+        let name = format!("{LEASES}/{source}");
+        match self {
+            FileStore::Bucket(bucket) => bucket.put(&name, content),
+            FileStore::Directory { root, unfinished } => {
+                let temporary = unfinished.join(format!("{:016x}", clock::entropy()));
+                let replace = || {
+                    make_directory(&root.join(LEASES))?;
+                    let mut file = File::create(&temporary)?;
+                    file.write_all(content)?;
+                    file.sync_all()?;
+                    fs::rename(&temporary, root.join(&name))
+                };
+                replace().with_context(|| format!("cannot write {name} in {}", root.display()))
             }
         }
     }

@@ -4,6 +4,7 @@
 
 use super::{
     files::{BatchFiles, Position},
+    lease,
     progress::{Backlog, next_ranges},
     store::FileStore,
 };
@@ -22,7 +23,7 @@ use tollgate_procedures::{
     Abort,
     builtin::{
         exports::ExportList,
-        lake::{Batch, Content, LakeClaim, LakeConfirm, LakeFollow, LakeStart, LakeState},
+        lake::{Batch, Content, LakeClaim, LakeConfirm, LakeFollow, LakeStart, LakeState, LakeTakeOver},
     },
 };
 use tollgate_rules::runtime::journal::{Entry, Kind};
@@ -53,6 +54,8 @@ struct Session {
     subjects: Vec<String>,
     /// The first unexported offset by stream and partition, once the export has written a row there.
     positions: BTreeMap<(String, PartitionId), u64>,
+    /// The time at which the lease must be renewed.
+    renewal_us: i64,
 }
 
 impl StreamExport {
@@ -103,6 +106,7 @@ impl StreamExport {
         };
 
         let last_batch = session.state.last_batch;
+        self.renew_lease(&mut session)?;
         self.finish_batch(&mut session, stop)?;
         if session.state.owes_restore {
             let content = Content::Restore(session.state.undone.clone());
@@ -126,7 +130,8 @@ impl StreamExport {
         let export = self.export.name.clone();
         let source = format!("{:016x}-{export}", node.cluster_id);
         self.caller.call_all(&self.start)?;
-        let follow = LakeFollow { export, source, epoch: node.epoch, subjects };
+        let destination = self.export.to.iter().map(ToString::to_string).collect();
+        let follow = LakeFollow { export, source, epoch: node.epoch, destination, subjects };
         let state = self.caller.call_all(&follow)?;
 
         let mut positions = BTreeMap::new();
@@ -143,7 +148,25 @@ impl StreamExport {
 
         let cell = node.router.ring().cell().map(|cell| cell.name.as_str());
         let store = FileStore::open(&self.export, "streams", cell, stop)?;
-        Ok(Session { store, state, subjects: follow.subjects, positions })
+        Ok(Session { store, state, subjects: follow.subjects, positions, renewal_us: 0 })
+    }
+
+    /// Renews the lease if that is due. If another copy has held it, undoes the batches of that copy.
+    fn renew_lease(&self, session: &mut Session) -> Result<()> {
+        let now_us = clock::wall_us();
+        if now_us < session.renewal_us {
+            return Ok(());
+        }
+
+        let sources = lease::lost_sources(&session.store, &session.state, now_us)?;
+        if !sources.is_empty() {
+            let export = self.export.name.clone();
+            tracing::warn!(export, "taking over the destination from another copy of this database");
+            session.state = self.caller.call(0, &LakeTakeOver { export, sources })?;
+        }
+
+        session.renewal_us = lease::renew(&session.store, &session.state, self.export.every_us(), now_us)?;
+        Ok(())
     }
 
     /// Returns the offsets of the next batch, if any stream is due.
@@ -179,8 +202,10 @@ impl StreamExport {
     }
 
     fn export_batch(&self, session: &mut Session, content: Content, stop: &StopSignal) -> Result<()> {
+        // A takeover fails this claim, whose content may then be outdated.
         let export = self.export.name.clone();
         let claim = LakeClaim { export, last_batch: session.state.last_batch, content };
+        self.renew_lease(session)?;
         session.state = self.caller.call(0, &claim)?;
 
         let is_granted = session.state.open.as_ref().is_some_and(|batch| batch.content == claim.content);

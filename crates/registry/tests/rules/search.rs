@@ -203,6 +203,7 @@ impl World {
 
         if imported_us.is_some() {
             let event = PastEvent {
+                is_refusal: false,
                 values,
                 at_us,
                 label: label.map(Into::into),

@@ -37,6 +37,9 @@ pub enum Kind {
     List,
     Row,
     Erasure,
+    /// A write to an event table that bypassed its policy, such as a SQL statement. Its content is not
+    /// recorded, because an erasure could not find it.
+    Edit,
 }
 
 /// A row of the journal. The fields are described with the datasets in docs/guides/parquet-export.md.
@@ -60,8 +63,8 @@ pub struct Entry {
 
 impl Entry {
     pub fn read(journal: &TableDef, row: RowRef<'_>) -> Entry {
-        const KINDS: [Kind; 6] =
-            [Kind::Decision, Kind::Label, Kind::Later, Kind::List, Kind::Row, Kind::Erasure];
+        const KINDS: [Kind; 7] =
+            [Kind::Decision, Kind::Label, Kind::Later, Kind::List, Kind::Row, Kind::Erasure, Kind::Edit];
 
         let value = |column| column_value(journal, row, column);
         let text = |column| if let Value::Varchar(text) = value(column) { Some(text) } else { None };
@@ -172,6 +175,10 @@ impl Entry {
         }
     }
 
+    pub fn edit(table: &str, at_us: i64) -> Entry {
+        Entry { kind: Kind::Edit, subject: table.into(), known_us: Some(at_us), ..Entry::default() }
+    }
+
     pub fn erased_event(table: &str, id: &DecisionId, decision: &StoredDecision<'_>) -> Entry {
         let event = Some(event_id(id, decision));
         Entry { kind: Kind::Erasure, subject: table.into(), event, ..Entry::default() }
@@ -248,12 +255,16 @@ pub(super) fn record_list(
     if store.is_journaled(&entry.subject) { entry.append(store, now_us) } else { Ok(()) }
 }
 
-/// Records a transaction's writes to entity tables. Call this at its end, without the write guard.
+/// Records a transaction's row changes and edits. Call this at its end, without the write guard.
 #[inline]
 pub(super) fn record_rows(store: &mut Store, now_us: i64) -> Result<(), Abort> {
     for write in store.take_row_writes() {
         let table = store.catalog().table(write.table);
-        Entry::row(table, write.row.as_ref(), write.is_deleted, now_us).append(store, now_us)?;
+        let entry = match &write.row {
+            Some(row) => Entry::row(table, row.as_ref(), write.is_deleted, now_us),
+            None => Entry::edit(&table.name, now_us),
+        };
+        entry.append(store, now_us)?;
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ pub fn insert_event(
     let is_declined = decision.evaluation.outcome.is_declined() && !decision.extras.is_refusal;
     let replaced = if is_declined { &event.declined_values[..] } else { &[] };
 
-    Ok(dynamic::insert_columns(store, event.table, now_us, KeyCheck::Full, |position, writer| {
+    insert_event_row(store, event, now_us, |position, writer| {
         if let Some((_, value)) = replaced.iter().find(|(column, _)| *column == position) {
             return writer.put_value(value);
         }
@@ -79,7 +79,19 @@ pub fn insert_event(
             }
             _ => put_column(source, decided, now_us, scratch, writer),
         }
-    })?)
+    })
+}
+
+/// Inserts the row of an event that has a decision, and is therefore not an edit of its table.
+#[inline(always)]
+pub fn insert_event_row(
+    store: &mut Store,
+    event: &EventTable,
+    now_us: i64,
+    put: impl FnMut(usize, ColumnWriter<'_>) -> Result<(), RowError>,
+) -> Result<(), Abort> {
+    let insert = |store: &mut Store| dynamic::insert_columns(store, event.table, now_us, KeyCheck::Full, put);
+    Ok(store.without_edit_tracking(insert)?)
 }
 
 #[inline(always)]
