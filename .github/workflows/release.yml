@@ -17,6 +17,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
+      - run: cargo xtask tools
       - run: cargo xtask release
       - uses: actions/upload-artifact@v4
         with:

@@ -33,7 +33,7 @@ usage: cargo xtask COMMAND
   simulate [SEEDS]   run the optimized simulator with one, three and five nodes (default: 10000 seeds each)
   release            run deny, then build with profile-guided optimization and package in target/packages
   package [--fast] BINARY [DIRECTORY]
-                     package an existing server binary: archive, .deb, image, chart, SBOM and SHA256SUMS
+                     package an existing server binary: archive, .deb, image, wheel, chart, SBOM and SHA256SUMS
 ";
 
 fn main() -> ExitCode {

@@ -31,7 +31,10 @@ const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events
 
 pub(crate) fn run(steps: &mut Steps<'_>) {
     steps.step("profile-guided build and packaging", |workspace, _| {
+        // A missing tool must fail the release before the two long builds.
         let merger = profile_merger()?;
+        package::wheel::install_tools(workspace)?;
+
         let directory = workspace.target.join("guided");
         let output = workspace.target.join("packages");
         for stale in [&directory, &output].into_iter().filter(|stale| stale.exists()) {

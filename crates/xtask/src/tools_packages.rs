@@ -2,6 +2,7 @@
 //! schemas and an SBOM validator.
 
 use crate::{
+    package::wheel,
     steps::{Steps, Workspace, run_checked},
     suites::Tier,
     tools::{Program, apt_get, install_once, install_python, pip, probe_succeeds},
@@ -30,6 +31,7 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
         steps.step("Helm", |workspace, _| {
             install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
         });
+        steps.step("Python's build tools", |workspace, _| wheel::install_tools(workspace).map(drop));
         steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
         steps.step("CycloneDX validator", |workspace, _| {
             install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])

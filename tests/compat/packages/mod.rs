@@ -111,7 +111,7 @@ fn tap(server: &Server, day: i64) -> String {
 fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
-    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [5, 6], "{checked}");
+    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [6, 7], "{checked}");
 
     let directory = tempfile::tempdir().unwrap();
     unpack(&artifact(".tar.gz"), directory.path());

@@ -1,5 +1,5 @@
-//! Packages a server binary as an archive, a Debian package, a container image and a Helm chart, with
-//! an SBOM and checksums.
+//! Packages a server binary as an archive, a Debian package, a container image, a Python wheel and a Helm
+//! chart, with an SBOM and checksums.
 //!
 //! Supporting files come from `packaging/`. The output is reproducible for a given binary and source tree.
 
@@ -8,6 +8,7 @@ mod dependencies;
 mod image;
 mod licenses;
 mod sbom;
+pub(crate) mod wheel;
 
 use crate::console;
 use crate::steps::{Steps, Workspace, capture_stdout, run_checked};
@@ -117,6 +118,7 @@ pub(crate) fn build(
         release.archive()?,
         debian::build(&release, &libraries)?,
         image::build(&release, &libraries)?,
+        wheel::build(&release, &wheel::install_tools(workspace)?)?,
         release.chart()?,
         release.sbom()?,
     ];
