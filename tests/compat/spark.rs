@@ -48,10 +48,18 @@ fn delta_tables_follow_labels_erasures_restores_and_schema_changes() {
 
     let directory = tempfile::tempdir().unwrap();
     let lake = directory.path().join("lake");
-    let dynamic_sections =
-        format!("[[export]]\nname = 'lake'\nto = '{}'\npacks = ['shop']\nevery_ms = 200\n", lake.display());
-    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/tests/spark/shop").into()];
-    let server = Server::with(&Settings { dynamic_sections, packs, ..Settings::default() });
+    let exports = [("shop", &lake), ("market", &directory.path().join("market"))];
+    let sections = exports.map(|(pack, to)| {
+        format!("[[export]]\nname = '{pack}'\nto = {to:?}\npacks = ['{pack}']\nevery_ms = 200\n")
+    });
+    let packs = exports.map(|(pack, _)| Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/spark").join(pack));
+    let server = Server::with(&Settings {
+        dynamic_sections: sections.concat(),
+        packs: packs.into(),
+        keys: "token_key_file = 'key'",
+        shell: "echo a-key-that-is-long-enough-for-tokens >key",
+        ..Settings::default()
+    });
 
     let mut job = script("merge_lake.py", directory.path());
     programs::run(job.env("LAKE", &lake).env("TOLLGATE_URL", format!("http://{}", server.http)));

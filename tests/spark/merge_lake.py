@@ -1,4 +1,4 @@
-"""Tests `merge_lake` on the export of a server at $TOLLGATE_URL, and on files that simulate restores."""
+"""Tests `read_lake` and `merge_lake` on the export of a server at $TOLLGATE_URL, and on simulated restores."""
 
 import os
 import shutil
@@ -12,9 +12,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import session
 from tollgate import Client
-from tollgate.spark import merge_lake
+from tollgate.spark import merge_lake, read_lake, training_set
 
-spark = session.start(settings=session.DELTA)
+spark = session.start(settings=session.DELTA | {"spark.sql.session.timeZone": "UTC"})
 
 ERASED = "erasable-customer"
 
@@ -32,10 +32,10 @@ def widen() -> None:
     run("rules", "deploy", "shop")
 
 
-def label(event: str, value: str, known: str) -> None:
+def label(policy: str, event: str, value: str, known: str) -> None:
     Path("labels.csv").write_text(f"id,label,known\n{event},{value},{known}\n")
     columns = ["--id-column=id", "--label-column=label", "--label-time=known"]
-    run("rules", "label", "shop.pay", "labels.csv", *columns)
+    run("rules", "label", policy, "labels.csv", *columns)
 
 
 def decode(file: Path) -> object:
@@ -60,7 +60,49 @@ def rows(table: str, *columns: str) -> list[tuple]:
     return sorted(tuple(row) for row in frame.selectExpr(*columns).collect())
 
 
+def sorted_rows(table: pa.Table) -> list[str]:
+    return sorted(str([str(value) for value in row.values()]) for row in table.to_pylist())
+
+
 class MergeLake(unittest.TestCase):
+    def test_training_sets_of_files_and_tables_equal_one_process(self) -> None:
+        pack = Path(__file__).parent / "market"
+        lake = Path(os.environ["LAKE"]).with_name("market")
+        client = Client(os.environ["TOLLGATE_URL"])
+
+        # Events with equal timestamps arrive against the order of their IDs.
+        for number in range(60):
+            event = {"id": f"sale{99 - number}", "at": f"2025-03-01T10:{number // 6:02}:00Z", "cents": number}
+            event |= {"account": f"buyer{number % 4}", "pan": f"400000000000000{number % 3}"}
+            client.decide("/api/v1/sale", event)
+
+        label("market.sale", "sale98", "fraud", "2025-03-01T10:04:30Z")
+        run("rules", "erase", "market", "buyer", "buyer3")
+        run("sql", "UPDATE sales SET label = 'fraud' WHERE id = 'sale99'")
+        await_export(lake, "key_hash", "'edit'")
+
+        # Only a compiled procedure can refuse an event.
+        shutil.copytree(lake, "refusals", ignore=shutil.ignore_patterns(".*"))
+        for path in Path("refusals/sales").rglob("*.parquet"):
+            table = pq.ParquetFile(path).read()
+            origins = ["refusal" if cents % 5 == 0 else "live" for cents in table["cents"].to_pylist()]
+            column = table.column_names.index("tollgate_origin")
+            pq.write_table(table.set_column(column, "tollgate_origin", pa.array(origins)), path)
+
+        run("rules", "export", str(pack), "--events", "refusals", "--output", "expected.parquet")
+        expected = sorted_rows(pq.read_table("expected.parquet"))
+        self.assertEqual(len(expected), 36)
+
+        with self.assertWarnsRegex(UserWarning, "raw files.*read_lake"):
+            training_set(pack, spark.read.parquet(os.path.abspath("refusals/sales")))
+        with self.assertWarnsRegex(UserWarning, "SQL or `tollgate load` wrote to sales"):
+            events = read_lake(spark, "refusals", "sales")
+        self.assertEqual(sorted_rows(training_set(pack, events, buckets=3).toArrow()), expected)
+
+        merge_lake(spark, "refusals", "warehouse")
+        events = spark.read.format("delta").load(os.path.abspath("warehouse/sales"))
+        self.assertEqual(sorted_rows(training_set(pack, events, buckets=2).toArrow()), expected)
+
     def test_labels_erasures_and_widened_columns(self) -> None:
         lake = Path(os.environ["LAKE"])
         client = Client(os.environ["TOLLGATE_URL"])
@@ -71,7 +113,7 @@ class MergeLake(unittest.TestCase):
         pay(id="third", account="bob", cents=3)
         run("sql", f"INSERT INTO scores VALUES ('{ERASED}', 98765)")
         run("rules", "edit-list", "blocked", ERASED)
-        label("second", "fraud", datetime.now(timezone.utc).isoformat())
+        label("shop.pay", "second", "fraud", datetime.now(timezone.utc).isoformat())
         await_export(lake, "first", "second", "third", "98765", "fraud", "blocked")
 
         merge_lake(spark, str(lake), "tables")
@@ -84,7 +126,7 @@ class MergeLake(unittest.TestCase):
         pay(id="fourth", account="ann", cents=2**40, shop="corner")
         pay(id="fifth", account=ERASED, cents=5)
         known = datetime.now(timezone.utc)
-        label("first", "chargeback", known.isoformat())
+        label("shop.pay", "first", "chargeback", known.isoformat())
         await_export(lake, "fourth", "fifth", "chargeback")
         run("rules", "erase", "shop", "payer", ERASED)
         await_export(lake, "key_hash")
@@ -121,6 +163,7 @@ class MergeLake(unittest.TestCase):
         shutil.copytree("saved", "copy", dirs_exist_ok=True)
         restore("first", 1, 3)
         batch(3, 3.5)
+        self.assertEqual(sorted(row.value for row in read_lake(spark, "copy", "log").collect()), [1.0, 3.5])
         merge_lake(spark, "copy", "logs")
         self.assertEqual(rows("logs/log", "value"), [(1.0,), (3.5,)])
         self.assertEqual(rows("logs/tollgate_undone/log", "value"), [(2.0,)])
@@ -132,6 +175,7 @@ class MergeLake(unittest.TestCase):
     def test_wrong_directories_are_rejected(self) -> None:
         self.assertRaisesRegex(ValueError, "does not exist", merge_lake, spark, "missing", "tables")
         self.assertRaisesRegex(ValueError, "inside the lake", merge_lake, spark, ".", "tables")
+        self.assertRaisesRegex(ValueError, "no files of log", read_lake, spark, "missing", "log")
 
 
 try:

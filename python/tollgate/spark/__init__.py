@@ -3,6 +3,7 @@
 See docs/guides/spark.md in the Tollgate repository.
 """
 
+from ._lake import read_lake
 from ._replay import RejectedRowsError, SequentialPolicyError, backtest, training_set
 from ._table import merge_lake
 from ._tasks import TaskError
@@ -13,5 +14,6 @@ __all__ = [
     "TaskError",
     "backtest",
     "merge_lake",
+    "read_lake",
     "training_set",
 ]
