@@ -81,6 +81,9 @@ pub(crate) fn read(
             Some(Err(error)) => {
                 return Err(ExportError::Kafka { operation: "reading the checkpoint topic", error });
             }
+            // The end of the topic is reported only when a fetch returns nothing, which may never happen
+            // while other exporters write checkpoints.
+            Some(Ok(message)) if message.offset() >= written => return Ok(Some(found)),
             Some(Ok(message)) if message.key() == Some(key.as_bytes()) => {
                 let checkpoint = serde_json::from_slice::<Checkpoint>(message.payload().unwrap_or_default());
                 found =

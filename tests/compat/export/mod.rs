@@ -3,19 +3,24 @@
 
 mod cells;
 mod load;
-mod reader;
+pub(super) mod reader;
 
 use crate::compat::tools::KafkaBroker;
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, failovers},
-    http, line, stream, wait,
+    http,
+    import::Source,
+    line, stream, wait,
 };
 use load::Load;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use reader::{ExportedRow, read_committed, read_topic};
 use serde_json::Value as Json;
-use std::time::Duration;
+use std::{
+    sync::mpsc::{self, RecvTimeoutError},
+    time::Duration,
+};
 use tollgate_schema::value::Value;
 
 const PARTITIONS: u16 = 3;
@@ -313,6 +318,30 @@ fn rejected_rows_do_not_block_at_least_once_export() {
 #[ignore = "run by `cargo xtask nightly`"]
 fn rejected_rows_do_not_block_exactly_once_export() {
     check_oversized_rows("exactly_once");
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn exactly_once_starts_while_other_exporters_write_checkpoints() {
+    const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
+
+    let broker = KafkaBroker::start();
+    broker.create_topic(PROGRESS_TOPIC, 1, &[]);
+    let other_exporter = Source::connect(broker.address, &[]);
+
+    let (stop, stopped) = mpsc::channel::<()>();
+    let writer = std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout) {
+            other_exporter.produce(PROGRESS_TOPIC, 0, [r#"{"next_offset":7}"#]);
+        }
+    });
+
+    let server = start(&broker, "exactly_once");
+    line::succeed(&mut server.connect(), "RechargeCard", &[1, 100, 1].map(Value::Integer));
+    wait_until_caught_up(&server, 1);
+
+    drop(stop);
+    writer.join().unwrap();
 }
 
 #[test]
