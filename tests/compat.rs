@@ -26,6 +26,7 @@ mod compat {
     mod python_client;
     mod python_package;
     mod shell;
+    mod soak;
     mod spark;
     mod tls;
     mod tools;

@@ -8,11 +8,11 @@ use rdkafka::{
 };
 
 /// A row read from the target topic.
-pub(super) struct ExportedRow {
+pub(crate) struct ExportedRow {
     /// The source partition in Tollgate.
     pub(super) partition: u16,
     pub(super) offset: u64,
-    pub(super) value: String,
+    pub(crate) value: String,
     pub(super) cluster: String,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
 
 /// Returns a topic's committed rows, waiting until there are at least `messages`. The wait is needed because
 /// a broker acknowledges a commit before it writes the markers that make the rows visible.
-pub(super) fn read_committed(broker: &KafkaBroker, topic: &str, messages: usize) -> Vec<ExportedRow> {
+pub(crate) fn read_committed(broker: &KafkaBroker, topic: &str, messages: usize) -> Vec<ExportedRow> {
     let read = || read_topic(broker, topic, "read_committed");
     wait::until_matches(read, |all| all.len() >= messages).unwrap_or_else(read)
 }
