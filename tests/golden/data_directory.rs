@@ -1,24 +1,17 @@
-//! Complete databases: one of the current format must open, and all others must be rejected and left
-//! unchanged.
+//! Data directories and backups with an unsupported format version must be rejected and left unchanged.
 //!
-//! `backup/` holds an identity, snapshots and a log. It contains timestamps, so it is regenerated only if you
-//! delete it first. A development build wrote the files in `unsupported/`.
+//! A development build wrote the files in `unsupported/`.
 
-use crate::support::{Server, Settings, ad_hoc, http, node::config};
+use crate::support::{Server, Settings};
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    process::Command,
-    sync::Arc,
     time::SystemTime,
 };
-use tollgate::server::Node;
-use tollgate_backup::{archive::Archive, manifest::append_checksum, restore::Restorable, target::Directory};
-use tollgate_client::Connection;
+use tollgate_backup::manifest::append_checksum;
 use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion};
-use tollgate_registry::Registry;
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
@@ -36,56 +29,6 @@ fn copy(from: &Path, to: &Path) {
             fs::copy(&entry, &target).expect("the copy succeeds");
             fs::set_permissions(&target, Permissions::from_mode(0o600)).expect("permissions can be set");
         }
-    }
-}
-
-fn start(data: &Path) -> Node {
-    Node::start(config(data, 2), Arc::new(Registry::new())).unwrap()
-}
-
-/// Runs a statement and returns the first column of its result.
-fn sql(node: &Node, text: &str) -> Vec<String> {
-    let mut connection = Connection::open(&node.volt_address.into()).unwrap();
-    ad_hoc::rows(&mut connection, text).iter().map(|row| row[0].to_string()).collect()
-}
-
-/// Backs up a new database whose rows are split between the snapshots and the log.
-fn write_backup(target: &Path) {
-    let directory = tempfile::tempdir().unwrap();
-    let node = start(directory.path());
-    sql(&node, "CREATE TABLE notes (id INTEGER NOT NULL PRIMARY KEY); PARTITION TABLE notes ON COLUMN id");
-    let schema = r#"{"schema": "\"string\""}"#;
-    http::post_json(node.http_address, "/subjects/notes-value/versions", schema).unwrap();
-    for id in 1..=3 {
-        node.take_snapshot().unwrap();
-        sql(&node, &format!("INSERT INTO notes VALUES ({id})"));
-    }
-
-    let mut backup = Command::new(Settings::default().program);
-    backup.arg("backup").arg(target).args(["--url", &node.http_address.to_string()]);
-    assert!(backup.status().unwrap().success());
-    node.stop();
-}
-
-#[test]
-fn golden_backup_restores_and_opens() {
-    let backup = golden("backup");
-    if !backup.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
-        write_backup(&backup);
-    }
-
-    let data = tempfile::tempdir().unwrap();
-    let target = Directory::open_for_read(&backup).unwrap();
-    let archive = Archive::open(&target).unwrap();
-    Restorable::verify(&archive, None, &mut ()).unwrap().write(data.path(), &mut ()).unwrap();
-
-    // The second start recovers from the files that the first one wrote.
-    for _ in 0..2 {
-        let node = start(data.path());
-        assert_eq!(sql(&node, "SELECT id FROM notes ORDER BY id"), ["1", "2", "3"]);
-        assert_eq!(http::get(node.http_address, "/subjects").unwrap().body, r#"["notes-value"]"#);
-        node.take_snapshot().unwrap();
-        node.stop();
     }
 }
 

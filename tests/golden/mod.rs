@@ -1,12 +1,13 @@
 //! Golden test for the block format: a stored block must stay readable, and the encoder must still produce
 //! the same bytes.
 //!
-//! [`data_directory`] covers a complete data directory. Golden log and snapshot files are in
-//! `cluster/tests/golden`, and snapshot sections in `crates/storage/tests/store/golden`.
+//! Golden log and snapshot files are in `cluster/tests/golden`, and snapshot sections in
+//! `crates/storage/tests/store/golden`. `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
 //!
-//! `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
+//! [`releases`] covers the complete databases of released versions, which are never regenerated.
 
 mod data_directory;
+mod releases;
 
 use bytes::Bytes;
 use std::{path::PathBuf, sync::Arc};

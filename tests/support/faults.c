@@ -1,11 +1,13 @@
 /*
  * Fault injection library, loaded into a node with LD_PRELOAD. The first byte of the file `fault` in the
- * working directory selects the active fault. The enum must match the one in faults.rs.
+ * working directory selects the active fault. The enum must match the one in faults.rs. If the file
+ * `clock-offset` exists at startup, it shifts the system clock by that many seconds.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/statvfs.h>
@@ -17,12 +19,18 @@ enum { NONE, STALLED_DISK, TIGHT_DISK_SPACE, LOW_DISK_SPACE, FULL_DISK, FAILING_
 
 static const char none = NONE;
 static const volatile char *fault = &none;
+static long clock_offset_s;
 
 __attribute__((constructor)) static void map_fault(void) {
     int file = open("fault", O_RDONLY);
     fault = mmap(0, 1, PROT_READ, MAP_SHARED, file, 0);
     if (fault == MAP_FAILED) abort();
     close(file);
+
+    FILE *offset = fopen("clock-offset", "r");
+    if (!offset) return;
+    if (fscanf(offset, "%ld", &clock_offset_s) != 1) abort();
+    fclose(offset);
 }
 
 static int sync_file(long call, int file) {
@@ -46,6 +54,7 @@ int statvfs(const char *path, struct statvfs *stats) {
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int outcome = syscall(SYS_clock_gettime, clock, time);
+    if (clock == CLOCK_REALTIME) time->tv_sec += clock_offset_s;
     if (clock == CLOCK_REALTIME && *fault == CLOCK_AHEAD) time->tv_sec += 2 * 24 * 3600;
     return outcome;
 }

@@ -1,7 +1,11 @@
 //! Injects disk and clock faults into a server by preloading `faults.c`, which intercepts libc calls.
 
 use super::{Server, Settings};
-use std::{fs::OpenOptions, io::Write as _};
+use std::{
+    fs::{self, OpenOptions},
+    io::Write as _,
+};
+use tollgate_sys::clock;
 
 /// An injectable fault. The variants must match the enum in `faults.c`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,4 +41,10 @@ pub(crate) fn set(server: &Server, fault: Fault) {
     let file = OpenOptions::new().write(true).open(server.data_directory().with_file_name("fault"));
     file.and_then(|mut file| file.write_all(&[fault as u8]))
         .expect("the server was started with `faults::settings`");
+}
+
+/// Makes the system clock of the server's next run start at `time_s`, in seconds since the Unix epoch.
+pub(crate) fn set_start_time(server: &Server, time_s: i64) {
+    let offset_s = time_s - clock::system_us() / 1_000_000;
+    fs::write(server.data_directory().with_file_name("clock-offset"), offset_s.to_string()).unwrap();
 }
