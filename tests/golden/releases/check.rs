@@ -10,10 +10,7 @@ use std::{
     process::Command,
 };
 use tollgate_procedures::builtin;
-use tollgate_schema::{
-    catalog::{Catalog, TableDef},
-    ddl,
-};
+use tollgate_schema::ddl;
 
 /// Returns the directories of all releases.
 fn releases() -> Vec<PathBuf> {
@@ -227,66 +224,20 @@ fn check_timers(database: &Database) {
     assert_eq!(wait::until_matches(findings, |count| *count >= 12), Some(12));
 }
 
-/// Returns the changes from `released` to `current` that lose stored values or change their meaning.
-fn incompatible_changes(released: &Catalog, current: &Catalog) -> Vec<String> {
-    let key = |table: &TableDef| -> Vec<String> {
-        let columns = table.primary_key.iter().flat_map(|key| &key.columns);
-        columns.map(|column| table.columns[*column].name.clone()).collect()
-    };
-    let ttl = |table: &TableDef| {
-        table.ttl.as_ref().map(|ttl| (table.columns[ttl.column].name.clone(), ttl.period_us))
-    };
-
-    let mut changes = Vec::new();
-    for (position, old) in released.tables.iter().enumerate() {
-        let name = &old.name;
-        let Some(new) = current.tables.get(position).filter(|new| new.name == *name) else {
-            changes.push(format!("{name} was removed or moved"));
-            continue;
-        };
-
-        if key(old) != key(new) || ttl(old) != ttl(new) {
-            changes.push(format!("{name} has another primary key or TTL"));
-        }
-        for column in old.columns.iter().filter(|column| !new.columns.contains(column)) {
-            changes.push(format!("{name}.{} was removed or changed", column.name));
-        }
-        for column in new.columns.iter().filter(|column| old.column(&column.name).is_none()) {
-            if !column.nullable && column.default.is_null() && !column.default_now {
-                changes.push(format!("{name}.{} has no value for existing rows", column.name));
-            }
-        }
-    }
-
-    changes
-}
-
-/// A server merges `schema/builtin.sql` into its stored catalog by name. It would accept a renamed column
-/// and lose its values, even in a table for which the databases have no rows.
+/// The databases have no rows in some system tables, so this compares the definitions. A server would lose
+/// the values of a renamed column, and would panic if it read an old table that lacks a new column.
 #[test]
-fn system_tables_only_grow() {
+fn released_system_tables_are_unchanged() {
+    let current = builtin::catalog();
     for release in releases() {
         let released = ddl::parse(&fs::read_to_string(release.join("builtin.sql")).unwrap()).unwrap();
-        assert_eq!(incompatible_changes(&released, &builtin::catalog()), [""; 0], "{}", release.display());
-    }
-}
-
-#[test]
-fn incompatible_system_tables_are_detected() {
-    let before = "CREATE TABLE t (id INT NOT NULL, at TIMESTAMP NOT NULL, n INT, PRIMARY KEY (id))
-        USING TTL 9 DAYS ON COLUMN at;";
-
-    for (from, to, is_compatible) in [
-        ("n INT", "n INT, m INT, k INT DEFAULT 0 NOT NULL", true),
-        (";", "; CREATE INDEX i ON t (n); CREATE TABLE u (id INT);", true),
-        ("n INT", "m INT", false),
-        ("n INT", "n FLOAT", false),
-        ("n INT", "n INT, m INT NOT NULL", false),
-        ("KEY (id)", "KEY (id, at)", false),
-        ("9 DAYS", "8 DAYS", false),
-        ("CREATE", "CREATE TABLE u (id INT); CREATE", false),
-    ] {
-        let [released, current] = [before, &before.replace(from, to)].map(|text| ddl::parse(text).unwrap());
-        assert_eq!(incompatible_changes(&released, &current).is_empty(), is_compatible, "{to}");
+        for (position, table) in released.tables.iter().enumerate() {
+            assert!(
+                current.tables.get(position) == Some(table),
+                "{} differs from {}; append a new table to schema/builtin.sql instead",
+                table.name,
+                release.display()
+            );
+        }
     }
 }
