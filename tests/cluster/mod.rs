@@ -9,6 +9,7 @@ mod forwarding;
 mod leader_state;
 mod members;
 mod stalls;
+mod upgrade;
 
 use crate::support::{Server, cluster::Cluster, line, wait};
 use tollgate_loadgen::audit::Audit;
