@@ -8,6 +8,7 @@ use super::tools;
 use crate::support::{documents, programs};
 use std::{path::Path, process::Command};
 
+const TUTORIAL: &str = "docs/getting-started/tutorial.md";
 const SEPARATOR: &str = "--- end of step ---";
 
 /// Substitutes the binary under test for both documented ways to run Tollgate.
@@ -61,6 +62,15 @@ fn output_matches(output: &str, expected: &str) -> bool {
 
 /// Runs a page after the shell commands in `setup`.
 fn run_page(page: &str, setup: &str, directory: &Path) {
+    run_page_with(&["--map-root-user"], page, setup, directory);
+}
+
+/// Runs the tutorial outside a user namespace, so that `setup` can switch to another user.
+pub(super) fn run_tutorial_as_root(setup: &str, directory: &Path) {
+    run_page_with(&[], TUTORIAL, setup, directory);
+}
+
+fn run_page_with(unshare_options: &[&str], page: &str, setup: &str, directory: &Path) {
     let steps = parse_steps(&documents::read(page));
     assert!(steps.iter().any(|step| !step.expected.is_empty()), "{page} has no output to check");
 
@@ -73,8 +83,9 @@ fn run_page(page: &str, setup: &str, directory: &Path) {
     }
 
     let mut shell = Command::new("unshare");
+    shell.args(unshare_options);
     // The PID namespace stops the server when the script exits.
-    shell.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", &script]);
+    shell.args(["--net", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", &script]);
     let python = tools::venv_python(&tools::installed("pyarrow"));
     shell.env("PYTHON", python.get_program()).env("OMP_NUM_THREADS", "1");
     shell.envs(python.get_envs().map(|(name, value)| (name, value.unwrap_or_default())));
@@ -113,7 +124,7 @@ fn own_data_guide_prints_the_documented_output() {
 
 #[test]
 fn tutorial_commands_print_the_documented_output() {
-    run_page("docs/getting-started/tutorial.md", "", tempfile::tempdir().unwrap().path());
+    run_page(TUTORIAL, "", tempfile::tempdir().unwrap().path());
 }
 
 #[test]

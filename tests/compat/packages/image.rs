@@ -28,12 +28,10 @@ fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
     path
 }
 
-#[test]
-#[ignore = "run by `cargo xtask nightly`"]
-fn image_contains_only_the_server_and_runs_as_non_root() {
-    let directory = tempfile::tempdir().unwrap();
-    let layout = directory.path().join("layout");
-    let root = directory.path().join("root");
+/// Verifies the image, unpacks it into `root` under `directory`, and returns its runtime configuration.
+pub(super) fn extract(directory: &Path) -> Value {
+    let layout = directory.join("layout");
+    let root = directory.join("root");
     unpack(&artifact(".tar"), &layout);
 
     let manifest = json(blob(&layout, &json(layout.join("index.json"))["manifests"][0]));
@@ -50,6 +48,16 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
 
     // Make the root directory accessible to all users, as a container engine does.
     programs::run(Command::new("chmod").arg("755").arg(&root));
+    image["config"].clone()
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn image_contains_only_the_server_and_runs_as_non_root() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("root");
+    let config = extract(directory.path());
+
     let mut find = Command::new("find");
     find.args([".", "-type", "f", "-perm", "/111", "-not", "-name", "*.so*"]).current_dir(&root);
     assert_eq!(programs::run(&mut find), "./usr/bin/tollgate\n");
@@ -58,7 +66,6 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
         return;
     }
 
-    let config = &image["config"];
     let user = config["User"].as_str().unwrap();
     assert_eq!(user, "65532:65532");
 

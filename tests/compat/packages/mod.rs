@@ -1,9 +1,12 @@
 //! Tests the artifacts of `cargo xtask package`: the archive, the Debian package, the container image, the
-//! Helm chart, and the alerts and dashboard.
+//! Python wheel, the Helm chart, and the alerts and dashboard.
+//!
+//! To test existing packages instead of those of the test build, set `RELEASE_PACKAGES` to their directory.
 
 mod chart;
 mod debian;
 mod image;
+mod installation;
 mod monitoring;
 
 use crate::{
@@ -22,6 +25,10 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The directory of release artifacts, which are built once for all tests.
 static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
+    if let Some(existing) = std::env::var_os("RELEASE_PACKAGES") {
+        return fs::canonicalize(existing).expect("RELEASE_PACKAGES names a directory");
+    }
+
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
     if directory.exists() {
         fs::remove_dir_all(&directory).unwrap();
@@ -111,7 +118,10 @@ fn tap(server: &Server, day: i64) -> String {
 fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
-    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [6, 7], "{checked}");
+    // `cargo xtask release` also leaves the executable with its debug information there.
+    let files =
+        fs::read_dir(&*RELEASE).unwrap().filter(|entry| entry.as_ref().unwrap().file_name() != "tollgate");
+    assert_eq!([checked.lines().count(), files.count()], [6, 7], "{checked}");
 
     let directory = tempfile::tempdir().unwrap();
     unpack(&artifact(".tar.gz"), directory.path());
