@@ -21,5 +21,8 @@ jobs:
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade test builds the previous release from its tag.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: cargo xtask ${{ matrix.command }}

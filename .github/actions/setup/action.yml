@@ -3,6 +3,9 @@ description: Installs Rust and micromamba in a Debian container. `cargo xtask` i
 runs:
   using: composite
   steps:
+    # The checkout belongs to another user than the container's, and xtask reads its tags and commit time.
+    - run: git config --global --add safe.directory '*'
+      shell: bash
     - uses: dtolnay/rust-toolchain@master
       with:
         # The `rust-version` of Cargo.toml. Newer versions of Clippy add lints.

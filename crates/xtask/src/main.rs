@@ -5,6 +5,7 @@ mod console;
 mod deny;
 mod librdkafka;
 mod package;
+mod previous_release;
 mod release;
 mod steps;
 mod suites;

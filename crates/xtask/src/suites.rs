@@ -1,7 +1,7 @@
 //! The test suites. They share the build of `cargo test --workspace`, except for [`FULL_BUILD_TESTS`].
 
 use crate::{
-    librdkafka,
+    librdkafka, previous_release,
     steps::{FULL, Steps, cargo, run_recorded},
 };
 
@@ -19,6 +19,9 @@ const THREADS_PER_CPU: usize = 2;
 
 /// The compatibility tests that need the `kafka-tls` feature, or check that packages include its libraries.
 const FULL_BUILD_TESTS: [&str; 2] = ["tls::librdkafka_logs_in_with_a_client_certificate", "packages::image"];
+
+/// The ignored test that writes a release's database to `tests/golden/releases`.
+const FIXTURE_GENERATOR: &str = "write_release_fixture";
 
 /// Runs `cargo test --workspace`.
 pub(crate) fn workspace(steps: &mut Steps<'_>) {
@@ -62,9 +65,13 @@ pub(crate) fn nightly(steps: &mut Steps<'_>, filters: &[String]) {
         return;
     }
 
-    let mut selection = vec!["--", "--include-ignored"];
+    let mut selection = vec!["--", "--include-ignored", "--skip", FIXTURE_GENERATOR];
     selection.extend(filters.iter().map(String::as_str));
-    for test in FULL_BUILD_TESTS {
+
+    // Existing packages do not depend on the features of the test build.
+    let has_packages = std::env::var_os("RELEASE_PACKAGES").is_some();
+    for test in FULL_BUILD_TESTS.into_iter().filter(|test| !(has_packages && test.starts_with("packages::")))
+    {
         selection.extend(["--skip", test]);
     }
     if std::env::var_os("TOLLGATE_DATASETS").is_none() {
@@ -96,6 +103,10 @@ fn cargo_test(steps: &mut Steps<'_>, name: &str, tier: Tier, arguments: &[&str])
         command.env("TOLLGATE_XTASK", std::env::current_exe()?);
         if tier == Tier::Nightly {
             command.env("TOLLGATE_NIGHTLY", "1");
+        }
+        let previous = previous_release::binary(workspace);
+        if previous.exists() && std::env::var_os(previous_release::VARIABLE).is_none() {
+            command.env(previous_release::VARIABLE, previous);
         }
         if std::env::var_os("RUST_TEST_THREADS").is_none() {
             let cpus = std::thread::available_parallelism().map_or(1, usize::from);

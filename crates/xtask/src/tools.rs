@@ -3,6 +3,7 @@
 //! Debian packages are installed with `apt-get`. Everything else goes into the target directory.
 
 use crate::{
+    previous_release,
     steps::{Steps, Workspace, run_checked},
     suites::Tier,
     tools_kafka, tools_packages,
@@ -114,6 +115,10 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
     steps.step("CEL's conformance tests", |workspace, _| install_conformance_tests(workspace));
     tools_kafka::install(steps, tier);
     tools_packages::install(steps, tier);
+
+    if tier == Tier::Nightly && std::env::var_os(previous_release::VARIABLE).is_none() {
+        steps.step("the previous release", |workspace, _| previous_release::install(workspace));
+    }
 }
 
 /// Converts the CEL conformance suite to the JSON file that the tests read.
@@ -132,6 +137,10 @@ pub(crate) fn probe_succeeds(probe: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
+pub(crate) fn is_root() -> bool {
+    probe_succeeds(&["sh", "-c", "test $(id -u) = 0"])
+}
+
 fn install_programs() -> Result<()> {
     let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS).chain(&tools_packages::PROGRAMS);
     let missing: Vec<&str> =
@@ -148,7 +157,7 @@ fn install_programs() -> Result<()> {
 
 /// Runs `apt-get` as root.
 pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
-    let words: &[&str] = if probe_succeeds(&["sh", "-c", "test $(id -u) = 0"]) {
+    let words: &[&str] = if is_root() {
         &["apt-get"]
     } else if probe_succeeds(&["sudo", "--non-interactive", "true"]) {
         &["sudo", "--non-interactive", "apt-get"]

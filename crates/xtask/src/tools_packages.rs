@@ -1,16 +1,17 @@
 //! Installs the tools for the packaging and documentation tests: Prometheus, Helm, mdBook, the Kubernetes
-//! schemas and an SBOM validator.
+//! schemas, an SBOM validator and a clean Debian system.
 
 use crate::{
     package::wheel,
     steps::{Steps, Workspace, run_checked},
     suites::Tier,
-    tools::{Program, apt_get, install_once, install_python, pip, probe_succeeds},
+    tools::{Program, apt_get, install_once, install_python, is_root, pip, probe_succeeds},
 };
 use anyhow::{Result, ensure};
 use std::{fs, path::Path, process::Command};
 
-pub(crate) const PROGRAMS: [Program; 4] = [
+pub(crate) const PROGRAMS: [Program; 5] = [
+    Program { probe: &["test", "-x", "/usr/sbin/debootstrap"], package: "debootstrap" },
     Program { probe: &["ip", "-Version"], package: "iproute2" },
     Program { probe: &["dpkg-shlibdeps", "--version"], package: "dpkg-dev" },
     Program { probe: &["systemd-analyze", "--version"], package: "systemd" },
@@ -33,10 +34,32 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
         });
         steps.step("Python's build tools", |workspace, _| wheel::install_tools(workspace).map(drop));
         steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
+        steps.step("a clean Debian system", |workspace, _| install_debian(workspace));
         steps.step("CycloneDX validator", |workspace, _| {
             install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
         });
     }
+}
+
+/// Bootstraps a minimal system of the host's release, in which the tests install the packages. It has Python,
+/// and the dependencies of the wheel in `/opt/wheels`.
+fn install_debian(workspace: &Workspace) -> Result<()> {
+    const BOOTSTRAP: &str = ". /etc/os-release
+        /usr/sbin/debootstrap --variant=minbase --include=python3-venv \"$VERSION_CODENAME\" root > log
+        rm root/var/cache/apt/archives/*.deb";
+
+    // The tests that use it need root too, and report that they are skipped.
+    if !is_root() {
+        return Ok(());
+    }
+
+    let directory = workspace.tools().join("debian");
+    install_once(&directory, BOOTSTRAP, || {
+        run_checked(Command::new("sh").args(["-ec", BOOTSTRAP]).current_dir(&directory))?;
+        run_checked(
+            pip(workspace)?.args(["download", "urllib3", "--dest"]).arg(directory.join("root/opt/wheels")),
+        )
+    })
 }
 
 /// Unpacks the Debian package, because installing it would start a Prometheus server.
