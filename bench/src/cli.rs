@@ -29,7 +29,7 @@ pub(crate) struct SuiteArgs {
     /// Run only the benchmarks that have no samples in bench/results.json
     #[arg(long)]
     pub(crate) resume: bool,
-    /// Regenerate the page and the chart from bench/results.json without measuring
+    /// Regenerate the published pages and the chart from bench/results.json without measuring
     #[arg(long, conflicts_with = "resume")]
     pub(crate) render_only: bool,
     /// Measure only this benchmark, such as `checkout`, and keep the other samples
@@ -39,11 +39,11 @@ pub(crate) struct SuiteArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Run the benchmarks in bench/suite.toml and generate bench/RESULTS.md
+    /// Run the benchmarks in bench/suite.toml and publish the results
     Suite(SuiteArgs),
-    /// Compare systems on transit taps: saturated, at half load, and one call at a time
+    /// Compare systems on transit taps: at a fixed rate, saturated, and one call at a time
     Taps(TapsArgs),
-    /// Compare the CPU cost of systems on a policy with three entities and skewed keys
+    /// Compare systems on a policy with three entities and skewed keys
     Checkout(CheckoutArgs),
     /// Serve HTTP in front of Redis, for `checkout --contenders redis-http`
     #[command(hide = true)]
@@ -164,9 +164,9 @@ pub(crate) struct TapsArgs {
     /// same taps, choose a number that the slowest system can reach.
     #[arg(long, default_value_t = 1_500_000)]
     max_taps: u64,
-    /// Open-loop calls per second [default: half of the saturated throughput]
-    #[arg(long)]
-    rate: Option<f64>,
+    /// Open-loop calls per second, which every system must be able to sustain
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
     /// Number of connections [default: tuned per system]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=90))]
     connections: Option<u16>,
@@ -187,7 +187,7 @@ impl TapsArgs {
             connections: self.connections.map(usize::from),
             window: self.window.map(|window| window as usize),
             max_taps: self.max_taps,
-            rate: self.rate,
+            rate: self.rate.into(),
         }
     }
 }
@@ -210,6 +210,12 @@ pub(crate) struct CheckoutArgs {
     /// Number of timed requests for each system
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) checkouts: u32,
+    /// Number of further requests to send at a fixed rate, except to the contenders that receive batches
+    #[arg(long, default_value_t = 5_000)]
+    pub(crate) paced: u32,
+    /// Requests per second at that rate, which every system must be able to sustain
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: u32,
     /// Number of requests to send one at a time, and check exactly, before timing starts
     #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) verify: u32,
@@ -232,7 +238,7 @@ pub(crate) struct SoakArgs {
     #[arg(long, default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) ttl_seconds: u32,
     /// Duration of the run, in TTL periods
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) periods: u16,
     /// Memory limit of the node
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
@@ -240,6 +246,9 @@ pub(crate) struct SoakArgs {
     /// Length of a random text to store with each checkout, so that a short run retains more data
     #[arg(long, default_value_t = 0)]
     pub(crate) note_bytes: u16,
+    /// Export the checkouts to Parquet files
+    #[arg(long)]
+    pub(crate) lake: bool,
     /// File to write the chart to
     #[arg(long, value_name = "PATH", default_value = "target/soak.svg")]
     pub(crate) chart: PathBuf,
@@ -298,6 +307,9 @@ impl NodeArgs {
 
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
+    /// Taps per second while nodes restart
+    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: u32,
     /// Number of times to kill the leader; it is paused and isolated one fifth as many times
     #[arg(long, default_value_t = 50)]
     pub(crate) kills: usize,

@@ -101,10 +101,11 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
             &kafka::run(&kafka::Plan { records: args.records }, &args.tollgate.options())?,
         ),
         Command::Cells { records, tollgate } => kafka::cells::run(*records, &tollgate.options(), samples)?,
-        &Command::Cluster(ClusterArgs { kills, stall_seconds, ref phases }) => {
+        &Command::Cluster(ClusterArgs { rate, kills, stall_seconds, ref phases }) => {
             let plan = cluster::Plan {
                 history: phases.node.history(),
                 seconds: phases.seconds,
+                rate: rate.into(),
                 kills,
                 stall_seconds,
             };

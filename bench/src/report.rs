@@ -13,30 +13,30 @@ use crate::{
     taps, windows,
 };
 
-/// The table and column of the tap benchmark that the chart shows.
-pub(crate) const TAP_THROUGHPUT: (&str, &str) = ("Saturated", "Decisions/s");
+/// The table of latencies at a rate that is the same for all systems, and its column with that rate.
+pub(crate) const FIXED_RATE: &str = "Fixed rate";
+pub(crate) const RATE: &str = "Calls/s";
 
 pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
-    let (table, throughput) = TAP_THROUGHPUT;
     let saturated = [
-        (throughput, run.decisions_per_s),
+        ("Decisions/s", run.decisions_per_s),
         ("Server CPU µs/call", run.contender_ns_per_call / 1e3),
         ("Generator CPU µs/call", run.generator_ns_per_call / 1e3),
         ("Connections", run.connections as f64),
         ("Calls in flight", run.window as f64),
     ];
-    samples.record(table, run.name, &saturated);
+    samples.record("Saturated", run.name, &saturated);
 
-    samples.record("Open loop", run.name, &[("Calls/s", run.half_rate_per_s)]);
-    samples.record_latency("Open loop", run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
+    samples.record(FIXED_RATE, run.name, &[(RATE, run.paced_per_s)]);
+    samples.record_latency(FIXED_RATE, run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
 
     let open_loop = [
-        ("Server CPU µs/call", run.half_contender_ns_per_call / 1e3),
-        ("Generator CPU µs/call", run.half_generator_ns_per_call / 1e3),
+        ("Server CPU µs/call", run.paced_contender_ns_per_call / 1e3),
+        ("Generator CPU µs/call", run.paced_generator_ns_per_call / 1e3),
         ("Max generator lag ms", run.generator_lag_ms),
-        ("Max calls in flight", run.half_rate_max_in_flight as f64),
+        ("Max calls in flight", run.paced_max_in_flight as f64),
     ];
-    samples.record("Open-loop cost", run.name, &open_loop);
+    samples.record("Cost at the fixed rate", run.name, &open_loop);
 
     samples.record(
         "One call at a time",
@@ -105,7 +105,8 @@ pub(crate) fn risk(samples: &mut Samples, results: &risk::Results) {
             samples.record("HTTP, saturated", run.name, &columns);
         }
 
-        let table = "HTTP, half load";
+        let table = "HTTP, fixed rate";
+        samples.record(table, run.name, &[(RATE, risk::service::FIXED_RATE)]);
         samples.record_latency(table, run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
         samples.record(
             table,

@@ -70,6 +70,11 @@ impl Samples {
         Some(Summary { median, min, max })
     }
 
+    /// Returns the row labels of a table.
+    pub(crate) fn rows(&self, table: &str) -> Vec<&str> {
+        distinct(self.cells.iter().filter(|cell| cell.table == table).map(|cell| cell.row.as_str()))
+    }
+
     /// Renders every table, followed by the list of versions.
     pub(crate) fn to_markdown(&self) -> String {
         let tables = distinct(self.cells.iter().map(|cell| cell.table.as_str()));
@@ -86,9 +91,9 @@ impl Samples {
     /// Pads the columns so that the table is also readable in a terminal.
     fn render_table(&self, table: &str) -> String {
         let cells = self.cells.iter().filter(|cell| cell.table == table);
-        let columns = distinct(cells.clone().map(|cell| cell.column.as_str()));
+        let columns = distinct(cells.map(|cell| cell.column.as_str()));
         let mut lines = vec![Vec::from_iter([table].iter().chain(&columns).map(ToString::to_string))];
-        for row in distinct(cells.map(|cell| cell.row.as_str())) {
+        for row in self.rows(table) {
             let summaries = columns.iter().map(|column| self.summary(table, row, column));
             let values =
                 summaries.map(|summary| summary.map_or("-".to_owned(), |summary| summary.to_string()));
@@ -117,6 +122,16 @@ impl std::fmt::Display for Summary {
 fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = std::collections::BTreeSet::new();
     names.filter(|name| seen.insert(*name)).collect()
+}
+
+/// Formats a number like [`format_number`], but with at most three significant digits.
+pub(crate) fn format_rounded(number: f64) -> String {
+    if number < 1_000.0 {
+        return format_number(number);
+    }
+
+    let unit = 10_f64.powi(number.log10() as i32 - 2);
+    format_number((number / unit).round() * unit)
 }
 
 /// Formats a number with thousands separators, or with up to two decimals if it is below 100.
@@ -168,5 +183,8 @@ mod tests {
     fn numbers_have_separators_or_decimals() {
         let formatted = [0.256, 12.34, 999.0, 123_456.0, 1_234_567.4].map(format_number);
         assert_eq!(formatted, ["0.26", "12.3", "999", "123,456", "1,234,567"]);
+
+        let rounded = [12.34, 999.0, 3_206.0, 99_960.0, 583_468.0].map(format_rounded);
+        assert_eq!(rounded, ["12.3", "999", "3,210", "100,000", "583,000"]);
     }
 }

@@ -1,7 +1,7 @@
 //! `bench taps`: runs the same transit tap workload against each contender.
 //!
-//! After verification, there are three phases: a saturated closed loop, an open loop at half of that
-//! throughput, and one call at a time.
+//! After verification, there are three phases: an open loop at a fixed rate, a saturated closed loop, and one
+//! call at a time.
 
 use anyhow::Context;
 
@@ -31,8 +31,8 @@ pub(crate) struct Plan {
     /// Maximum number of taps in the saturated and open-loop phases. Cards run out of money as the stream
     /// advances, so without a limit, faster contenders would get a different workload.
     pub(crate) max_taps: u64,
-    /// Open-loop calls per second, or `None` for half of the saturated throughput.
-    pub(crate) rate: Option<f64>,
+    /// Open-loop calls per second.
+    pub(crate) rate: f64,
 }
 
 /// The results of one contender. Latencies are from the open loop, except for the `single_` fields.
@@ -48,8 +48,8 @@ pub(crate) struct Measurement {
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
     /// The rate of the open loop.
-    pub(crate) half_rate_per_s: f64,
-    pub(crate) half_rate_max_in_flight: u64,
+    pub(crate) paced_per_s: f64,
+    pub(crate) paced_max_in_flight: u64,
     /// Maximum scheduling delay of the load generator, which contributes to `max_ms`.
     pub(crate) generator_lag_ms: f64,
     pub(crate) single_p50_ms: f64,
@@ -64,8 +64,8 @@ pub(crate) struct Measurement {
     pub(crate) generator_ns_per_call: f64,
     pub(crate) contender_ns_per_call: f64,
     /// CPU time per call in the open loop.
-    pub(crate) half_generator_ns_per_call: f64,
-    pub(crate) half_contender_ns_per_call: f64,
+    pub(crate) paced_generator_ns_per_call: f64,
+    pub(crate) paced_contender_ns_per_call: f64,
     pub(crate) load_seconds: f64,
     pub(crate) resident_mib: u64,
 }
@@ -119,41 +119,35 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
 
     let mut stream = TapStream::new(plan.seed, plan.population);
     let mut connections = connect(&*contender, &concurrency)?;
-
-    let before = cpu_seconds(&*contender);
     let closed = ClosedLoop { window: concurrency.window, seconds: plan.seconds, max_calls: plan.max_taps };
-    let saturated = closed_loop::run(&closed, &mut || stream.next_tap(), &mut connections, &mut |_, _| {})?;
-    let calls = saturated.tally.counts.total() as f64;
-    let after = cpu_seconds(&*contender);
-    let per_second = saturated.per_second();
-    eprintln!("{name}: {per_second:.0} decisions/s saturated");
-
-    // Replay the same taps on a new instance. Later taps in the stream are slower, because cards that have
-    // run out of money raise alerts. Sending those taps at half of the measured rate would therefore use more
-    // than half of the contender's capacity.
-    drop((connections, contender));
-    let (contender, _) = prepare(kind, plan, options)?;
-    let mut stream = TapStream::new(plan.seed, plan.population);
-    let mut connections = connect(&*contender, &concurrency)?;
 
     // New connections can be slow, notably in PostgreSQL. Warm them up with the verification cards.
     let mut others = VerificationStream::new(plan.seed, plan.population);
     let warm_up = ClosedLoop { max_calls: WARM_UP_CALLS.min(plan.max_taps), ..closed };
     closed_loop::run(&warm_up, &mut || others.next_tap(), &mut connections, &mut |_, _| {})?;
 
-    let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
-    let open = OpenLoop { calls_per_s, seconds: plan.seconds.min(plan.max_taps as f64 / calls_per_s) };
-    let half_before = cpu_seconds(&*contender);
-    let half = open_loop::run(&open, &mut || stream.next_tap(), &mut connections)?;
-    let half_after = cpu_seconds(&*contender);
-    let half_calls = half.tally.counts.total() as f64;
+    // The open loop comes first, so that it sends the same taps to every contender.
+    let seconds = plan.seconds.min(plan.max_taps as f64 / plan.rate);
+    let open = OpenLoop { calls_per_s: plan.rate, seconds };
+    let paced_before = cpu_seconds(&*contender);
+    let paced = open_loop::run(&open, &mut || stream.next_tap(), &mut connections)?;
+    let paced_after = cpu_seconds(&*contender);
+    let paced_calls = paced.tally.counts.total() as f64;
+
+    let before = cpu_seconds(&*contender);
+    let saturated = closed_loop::run(&closed, &mut || stream.next_tap(), &mut connections, &mut |_, _| {})?;
+    let calls = saturated.tally.counts.total() as f64;
+    let after = cpu_seconds(&*contender);
+    let per_second = saturated.per_second();
+    eprintln!("{name}: {per_second:.0} decisions/s saturated");
     drop(connections);
 
+    machine::settle()?;
     let mut caller = Caller::new(contender.connect()?, contender.codec())?;
     let single =
         single::run(&mut caller, &mut || stream.next_tap(), plan.seconds.min(5.0), MAX_SINGLE_CALLS)?;
 
-    let tallies = [&saturated.tally, &half.tally, &single];
+    let tallies = [&saturated.tally, &paced.tally, &single];
     let errors = tallies.iter().map(|tally| tally.counts.failed).sum();
     if let Some(text) = tallies.iter().find_map(|tally| tally.first_failure.as_ref()) {
         eprintln!("{name}: {errors} calls failed; first error: {text}");
@@ -165,13 +159,13 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
         connections: concurrency.connections,
         window: concurrency.window,
         decisions_per_s: per_second.round(),
-        p50_ms: half.tally.latency_ms(0.5),
-        p99_ms: half.tally.latency_ms(0.99),
-        p999_ms: half.tally.latency_ms(0.999),
-        max_ms: half.tally.max_latency_ms(),
-        half_rate_per_s: open.calls_per_s.round(),
-        half_rate_max_in_flight: half.max_in_flight,
-        generator_lag_ms: half.max_lag_ns as f64 / 1e6,
+        p50_ms: paced.tally.latency_ms(0.5),
+        p99_ms: paced.tally.latency_ms(0.99),
+        p999_ms: paced.tally.latency_ms(0.999),
+        max_ms: paced.tally.max_latency_ms(),
+        paced_per_s: open.calls_per_s.round(),
+        paced_max_in_flight: paced.max_in_flight,
+        generator_lag_ms: paced.max_lag_ns as f64 / 1e6,
         single_p50_ms: single.latency_ms(0.5),
         single_p99_ms: single.latency_ms(0.99),
         accepted: saturated.tally.counts.accepted,
@@ -180,8 +174,8 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
         errors,
         generator_ns_per_call: (after.0 - before.0) * 1e9 / calls,
         contender_ns_per_call: (after.1 - before.1) * 1e9 / calls,
-        half_generator_ns_per_call: (half_after.0 - half_before.0) * 1e9 / half_calls,
-        half_contender_ns_per_call: (half_after.1 - half_before.1) * 1e9 / half_calls,
+        paced_generator_ns_per_call: (paced_after.0 - paced_before.0) * 1e9 / paced_calls,
+        paced_contender_ns_per_call: (paced_after.1 - paced_before.1) * 1e9 / paced_calls,
         load_seconds,
         resident_mib: machine::resident_bytes(contender.process_id()) >> 20,
     })

@@ -1,6 +1,6 @@
-//! `bench checkout`: compares the CPU cost of a policy with three entities and skewed keys on Tollgate, Redis
-//! and PostgreSQL. Every system receives the same requests, and every response is compared with a reference
-//! model.
+//! `bench checkout`: compares the CPU cost and latency of a policy with three entities and skewed keys on
+//! Tollgate, Redis and PostgreSQL. Every system receives the same requests, and every response is compared
+//! with a reference model.
 
 mod batches;
 pub(crate) mod gateway;
@@ -17,6 +17,7 @@ use crate::{
         connection::Connection,
     },
     machine,
+    report::{FIXED_RATE, RATE},
     samples::Samples,
 };
 use anyhow::{Context as _, Result, bail, ensure};
@@ -97,6 +98,7 @@ struct Scenario {
     /// The checkouts that are loaded first. They have no expected responses.
     history: Vec<Checkout>,
     verified: Vec<Checkout>,
+    /// The checkouts of the saturated phase, followed by those of the fixed-rate phase.
     timed: Vec<Checkout>,
 }
 
@@ -113,7 +115,7 @@ impl Scenario {
             sql: Some(include_str!("checkout.sql")),
             history: Vec::new(),
             verified: workload.take(&workload::VERIFIED, args.verify),
-            timed: workload.take(&workload::TIMED, args.checkouts),
+            timed: workload.take(&workload::TIMED, args.checkouts + args.paced),
         }
     }
 }
@@ -160,33 +162,34 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
 /// an ID that another card has used.
 fn verify(system: &System, checkouts: &[Checkout]) -> Result<()> {
     let mut connections = [system.connect()?];
-    let (_, different) = send(system, &mut connections, checkouts)?;
+    let (_, different) = send(system, &mut connections, checkouts, None)?;
     if let Some((index, response)) = different.first() {
         bail!("request {index} returned {response}: {:?}", checkouts[*index]);
     }
 
     let reused = Checkout { card: "another".to_owned(), ..checkouts[0].clone() };
-    let (result, _) = send(system, &mut connections, &[reused])?;
+    let (result, _) = send(system, &mut connections, &[reused], None)?;
     ensure!(result.tally.counts.failed == 1, "a reused ID was accepted");
     Ok(())
 }
 
-/// Runs the timed phase and returns the decisions per CPU-second.
+/// Runs the timed phases and returns the decisions per CPU-second.
 fn measure(
     kind: Kind,
     system: &System,
     args: &CheckoutArgs,
-    checkouts: &[Checkout],
+    timed: &[Checkout],
     samples: &mut Samples,
 ) -> Result<f64> {
     let name = kind.name();
+    let (checkouts, paced) = timed.split_at(args.checkouts as usize);
     system.checkpoint()?;
     machine::settle()?;
 
     let cost = if kind.is_batched() {
         measure_batches(kind, system, args.batch.into(), checkouts, samples)?
     } else {
-        measure_requests(&name, system, args, checkouts, samples)?
+        measure_requests(&name, system, args, [checkouts, paced], samples)?
     };
     ensure!(cost.total_seconds > 0.0, "the CPU time is too short to measure; increase --checkouts");
 
@@ -227,12 +230,13 @@ fn different_percent(different: usize, checkouts: &[Checkout], limit: f64) -> Re
     Ok(percent)
 }
 
-/// Sends one request at a time on each connection.
+/// Sends one request at a time on each connection: first `saturated` at full speed, then `paced` at a fixed
+/// rate. Returns the cost of the first phase.
 fn measure_requests(
     name: &str,
     system: &System,
     args: &CheckoutArgs,
-    checkouts: &[Checkout],
+    [saturated, paced]: [&[Checkout]; 2],
     samples: &mut Samples,
 ) -> Result<Cost> {
     let limit = match args.variant {
@@ -242,18 +246,31 @@ fn measure_requests(
 
     let count = args.connections.unwrap_or(system.connections());
     let mut connections = (0..count).map(|_| system.connect()).collect::<Result<Vec<_>>>()?;
-    let ((result, different), cost) = with_cost(system, || send(system, &mut connections, checkouts))?;
-    if let Some(error) = &result.tally.first_failure {
-        bail!("{} requests failed, the first with: {error}", result.tally.counts.failed);
-    }
+    let mut phase = |checkouts, rate| {
+        let (result, different) = send(system, &mut connections, checkouts, rate)?;
+        if let Some(error) = &result.tally.first_failure {
+            bail!("{} requests failed, the first with: {error}", result.tally.counts.failed);
+        }
+        Ok((result, different_percent(different.len(), checkouts, limit)?))
+    };
 
+    let ((result, different), cost) = with_cost(system, || phase(saturated, None))?;
     let load = [
         ("Decisions/s", result.per_second()),
         ("p99 ms", result.tally.latency_ms(0.99)),
         ("Connections", count.into()),
-        ("Differ from sequential order %", different_percent(different.len(), checkouts, limit)?),
+        ("Differ from sequential order %", different),
     ];
     samples.record("Saturated", name, &load);
+
+    if !paced.is_empty() {
+        machine::settle()?;
+        let (result, _) = phase(paced, Some(args.rate.into()))?;
+        samples.record(FIXED_RATE, name, &[(RATE, args.rate.into())]);
+        samples.record_latency(FIXED_RATE, name, result.tally.latencies_ms());
+        samples.record(FIXED_RATE, name, &[("Max generator lag ms", result.max_lag_ns as f64 / 1e6)]);
+    }
+
     Ok(cost)
 }
 
@@ -290,15 +307,17 @@ fn measure_batches(
     Ok(cost)
 }
 
-/// Sends all checkouts. Also returns the index and text of each response that differs from the model.
+/// Sends all checkouts, at a fixed rate if `per_second` is set. Also returns the index and text of each
+/// response that differs from the model.
 fn send(
     system: &System,
     connections: &mut [Connection<Vec<u8>>],
     checkouts: &[Checkout],
+    per_second: Option<f64>,
 ) -> Result<(CallersResult, Vec<(usize, String)>)> {
     // Encode in advance, because the generator shares CPUs with the server.
     let mut requests: Vec<_> = checkouts.iter().rev().map(|checkout| system.encode(checkout)).collect();
-    let calls = Calls { per_second: None, seconds: u32::MAX.into(), max_calls: checkouts.len() as u64 };
+    let calls = Calls { per_second, seconds: u32::MAX.into(), max_calls: checkouts.len() as u64 };
     let mut next = || requests.pop().expect("there is a request per call");
     let mut different = Vec::new();
     let result = callers::run(&calls, &mut next, connections, &mut |index, reply| {
@@ -317,8 +336,9 @@ mod tests {
     use clap::Parser as _;
 
     fn scenario(variant: &str) -> Scenario {
-        let line =
-            format!("bench checkout --variant {variant} --history 10000 --verify 6000 --checkouts 1000");
+        let line = format!(
+            "bench checkout --variant {variant} --history 10000 --verify 6000 --checkouts 1000 --paced 0"
+        );
         let Command::Checkout(args) = Cli::parse_from(line.split(' ')).command else { unreachable!() };
         Scenario::new(&args)
     }

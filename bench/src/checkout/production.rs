@@ -238,11 +238,12 @@ pub(super) fn scenario(args: &CheckoutArgs) -> Scenario {
     };
 
     // The last checkout must not be in the future.
-    let total = i64::from(args.history) + i64::from(args.verify) + i64::from(args.checkouts);
+    let timed_count = args.checkouts + args.paced;
+    let total = i64::from(args.history) + i64::from(args.verify) + i64::from(timed_count);
     let start_ms = tollgate_sys::clock::wall_us() / 1000 - total * traffic.interval_ms;
     let mut workload = Workload::starting_at(args.seed, start_ms);
     let history = Vec::from_iter((0..args.history).map(|_| workload.generate(&traffic)));
-    let [mut verified, mut timed] = [args.verify, args.checkouts]
+    let [mut verified, mut timed] = [args.verify, timed_count]
         .map(|count| workload.with_retries(count, |workload| workload.generate(&traffic)));
 
     let mut model = Model { features: &features, histories: BTreeMap::new() };

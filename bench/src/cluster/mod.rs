@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) history: History,
     /// Duration of each fixed-rate phase.
     pub(crate) seconds: f64,
+    /// Taps per second while nodes restart.
+    pub(crate) rate: f64,
     pub(crate) kills: usize,
     pub(crate) stall_seconds: f64,
 }
@@ -77,8 +79,7 @@ impl Run<'_> {
             eprintln!("first failure: {failure}");
         }
 
-        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| tally.latency_ms(quantile));
-        self.samples.record_latency(table, row, [p50, p99, p999, tally.max_latency_ms()]);
+        self.samples.record_latency(table, row, tally.latencies_ms());
         self.samples.record(table, row, &[("Errors", tally.counts.failed as f64)]);
     }
 
@@ -134,17 +135,16 @@ impl Run<'_> {
         })
     }
 
-    /// Sends taps while `work` runs, and records their latency, the duration and the slowest disk sync.
+    /// Sends taps while `work` runs, and records latency, outage, duration and the slowest disk sync.
     fn record_during(
         &mut self,
         row: &str,
         connections: Vec<Connection>,
-        calls_per_s: f64,
         work: impl FnOnce() -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<OpenResult> {
         let mut seconds = 0.0;
         let mut disk_ms = 0.0;
-        let result = self.send_during(connections, calls_per_s, || {
+        let result = self.send_during(connections, self.plan.rate, || {
             let start_ns = clock::now_ns();
             let (outcome, slowest_ms) = machine::watch_disk(work)?;
             seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
@@ -153,7 +153,14 @@ impl Run<'_> {
         })?;
 
         self.record_latency("Operation", row, &result);
-        self.samples.record("Operation", row, &[("Duration s", seconds), ("Max disk sync ms", disk_ms)]);
+
+        // A latency far above the outage means that the cluster kept responding, but fell behind.
+        let columns = [
+            ("Outage ms", result.longest_outage_ns as f64 / 1e6),
+            ("Duration s", seconds),
+            ("Max disk sync ms", disk_ms),
+        ];
+        self.samples.record("Operation", row, &columns);
         Ok(result)
     }
 

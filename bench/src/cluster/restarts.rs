@@ -1,31 +1,27 @@
-//! Client latency at half load while a node stops, restarts and catches up.
+//! Client latency at a fixed rate while a node stops, restarts and catches up.
+//!
+//! The rate must leave spare CPU time, because recovery, catch-up and forwarding all use the cores of the one
+//! machine. Otherwise calls queue up for as long as the restart lasts, and their latency measures that queue.
 
 use super::{Run, local_cluster::LocalCluster};
 use crate::{clock, contenders::tollgate::Tollgate, machine, node::history};
 use std::time::Duration;
-
-/// Ratio of the history size to the number of taps used to measure saturated throughput.
-const HISTORY_PER_FULL_LOAD: u64 = 10;
 
 type StopFn = fn(&mut Tollgate) -> anyhow::Result<()>;
 
 impl Run<'_> {
     /// Runs each restart scenario. The cluster must already contain the tap history.
     pub(super) fn restarts(&mut self, cluster: &mut LocalCluster) -> anyhow::Result<()> {
-        // Measure throughput again. More cards have run out of money by now, and each tap with such a card
-        // also writes an alert, so taps are slower than during the initial load.
-        let taps = self.plan.history.taps.div_ceil(HISTORY_PER_FULL_LOAD);
-        let rate = self.saturate(&cluster.nodes[cluster.leader()?], taps)? / 2.0;
         cluster.take_snapshots()?;
-        self.samples.record("Saturated", "three nodes, before the restarts", &[("Decisions/s", 2.0 * rate)]);
-        self.baseline(cluster, rate)?;
+        self.baseline("no fault", cluster, 0)?;
+        self.baseline("no fault, through a follower", cluster, 1)?;
 
         let leader = cluster.leader()?;
-        self.restart("SIGKILL of a follower", cluster, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
+        self.restart("SIGKILL of a follower", cluster, [(leader + 1) % 3, leader], Tollgate::kill)?;
 
         let wipe: StopFn = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
         let leader = cluster.leader()?;
-        self.restart("a follower loses its disk", cluster, [(leader + 1) % 3, leader], rate, wipe)?;
+        self.restart("a follower loses its disk", cluster, [(leader + 1) % 3, leader], wipe)?;
 
         let stop: StopFn = |node| {
             node.stop();
@@ -35,23 +31,23 @@ impl Run<'_> {
 
         for (name, offset) in [("a follower", 1), ("a follower", 2), ("the leader", 0)] {
             let node = (leader + offset) % 3;
-            self.restart(&format!("rolling restart: {name}"), cluster, [node, (node + 1) % 3], rate, stop)?;
+            self.restart(&format!("rolling restart: {name}"), cluster, [node, (node + 1) % 3], stop)?;
         }
 
         Ok(())
     }
 
-    /// Measures latency while all nodes are healthy.
-    fn baseline(&mut self, cluster: &LocalCluster, rate: f64) -> anyhow::Result<()> {
+    /// Measures latency while all nodes are healthy. Clients use the node `offset` places after the leader.
+    fn baseline(&mut self, name: &str, cluster: &LocalCluster, offset: usize) -> anyhow::Result<()> {
         machine::settle()?;
-        let connections = history::connections(&cluster.nodes[cluster.leader()?])?;
+        let connections = history::connections(&cluster.nodes[(cluster.leader()? + offset) % 3])?;
         let seconds = self.plan.seconds;
         let wait = || {
             clock::pause(Duration::from_secs_f64(seconds));
             Ok(())
         };
 
-        self.record_during("half load, no fault", connections, rate, wait)?;
+        self.record_during(name, connections, wait)?;
         Ok(())
     }
 
@@ -61,7 +57,6 @@ impl Run<'_> {
         name: &str,
         cluster: &mut LocalCluster,
         [victim, client_node]: [usize; 2],
-        rate: f64,
         stop_node: StopFn,
     ) -> anyhow::Result<()> {
         machine::settle()?;
@@ -72,7 +67,7 @@ impl Run<'_> {
             cluster.leader().map(drop)
         };
 
-        self.record_during(&format!("half load, {name}"), connections, rate, restart)?;
+        self.record_during(name, connections, restart)?;
         Ok(())
     }
 }

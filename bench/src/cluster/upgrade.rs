@@ -25,7 +25,7 @@ pub(crate) fn run(
     samples: &mut Samples,
 ) -> anyhow::Result<()> {
     let stream = TapStream::new(history.seed, history.population);
-    let plan = Plan { history, seconds: READY_FOR.as_secs_f64(), kills: 0, stall_seconds: 0.0 };
+    let plan = Plan { history, seconds: READY_FOR.as_secs_f64(), rate, kills: 0, stall_seconds: 0.0 };
     let mut run = Run { plan: &plan, stream, samples };
     let mut cluster = LocalCluster::start(options)?;
     let leader = cluster.leader()?;
@@ -36,7 +36,7 @@ pub(crate) fn run(
 
     let mut decisions = plan.history.taps;
     let mut step = |name: String, connections, work: &mut (dyn FnMut() -> anyhow::Result<()> + Send)| {
-        let result = run.record_during(&name, connections, rate, work)?;
+        let result = run.record_during(&name, connections, work)?;
         decisions += result.tally.counts.total() - result.tally.counts.failed;
         anyhow::Ok(())
     };

@@ -63,6 +63,11 @@ impl Tally {
         self.latency_ns.value_at_quantile(quantile) as f64 / 1e6
     }
 
+    /// Returns the p50, p99, p99.9 and maximum latency in milliseconds.
+    pub(crate) fn latencies_ms(&self) -> [f64; 4] {
+        [self.latency_ms(0.5), self.latency_ms(0.99), self.latency_ms(0.999), self.max_latency_ms()]
+    }
+
     pub(crate) fn max_latency_ms(&self) -> f64 {
         self.latency_ns.max() as f64 / 1e6
     }

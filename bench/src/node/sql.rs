@@ -23,12 +23,8 @@ use crate::{
 use anyhow::ensure;
 use std::time::Duration;
 
-/// SQL equivalents of the Rust procedures `TopUp` and `RechargeCard`.
+/// The SQL equivalent of the Rust procedure `RechargeCard`.
 const DDL: &str = "
-    CREATE PROCEDURE TopUpBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
-        UPDATE cards SET balance = balance + $2 WHERE card_id = $1;
-        SELECT balance FROM cards WHERE card_id = $1;
-    END;
     CREATE PROCEDURE RechargeCardBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
         UPDATE cards SET balance = balance + $2
         WHERE card_id = $1 AND card_type = 0 AND $2 > 0 AND EXISTS (SELECT 1 FROM stations WHERE station_id = $3);
@@ -40,11 +36,10 @@ const DDL: &str = "
 
 const PLPGSQL: &str = include_str!("../../../examples/plpgsql/recharge_card.sql");
 
-/// The names of each Rust procedure and its equivalent, their parameter count and the report label.
-const PROCEDURES: [([&str; 2], usize, &str); 3] = [
-    (["TopUp", "TopUpBySql"], 2, "read and update one row by key"),
-    (["RechargeCard", "RechargeCardBySql"], 3, "RechargeCard: a join, an update and an alert"),
-    (["RechargeCard", "recharge_card"], 3, "RechargeCard in PL/pgSQL, with all of its checks"),
+/// The name and report label of each equivalent of `RechargeCard`.
+const PROCEDURES: [(&str, &str); 2] = [
+    ("RechargeCardBySql", "RechargeCard: a join, an update and an alert"),
+    ("recharge_card", "RechargeCard in PL/pgSQL, with all of its checks"),
 ];
 
 const CALLS: u64 = 1_000_000;
@@ -159,43 +154,32 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &OpenLoop, panels: usize
     })
 }
 
-/// Measures procedure throughput on a separate node built from `examples/top_up.rs`, which adds `TopUp`.
+/// Measures procedure throughput on a separate node.
 fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
-    let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
-    let path = tollgate_binary.display();
-    ensure!(tollgate_binary.exists(), "{path} not found; run `cargo build --release --example top_up`");
-
-    let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
+    let node = history.start(options)?;
     node.sql(DDL)?;
     node.sql(PLPGSQL)?;
 
     let mut stream = TapStream::new(history.seed, history.population);
     let plan = ClosedLoop { window: node.concurrency().window, seconds: 10.0, max_calls: CALLS };
-    let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
-    for ((names, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
-        for (name, rate) in names.into_iter().zip(rates) {
-            let codec = || Box::new(RechargeCodec { procedure: name.to_string(), parameters });
-            let connect = |_| Connection::new(node.connect()?, codec());
-            let mut connections =
-                (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
-            *rate = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
-        }
-    }
+    let mut rate = |procedure| {
+        let connect = |_| Connection::new(node.connect()?, Box::new(RechargeCodec { procedure }));
+        let mut connections = (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+        anyhow::Ok(history::saturate(&plan, &mut stream, &mut connections)?.per_second())
+    };
 
-    Ok(rates.to_vec())
+    PROCEDURES.into_iter().map(|(name, label)| Ok((label, [rate("RechargeCard")?, rate(name)?]))).collect()
 }
 
 /// A codec that turns a tap into a one-cent recharge.
 struct RechargeCodec {
-    procedure: String,
-    /// Number of arguments to send, out of card, amount and station.
-    parameters: usize,
+    procedure: &'static str,
 }
 
 impl Codec for RechargeCodec {
     fn encode(&mut self, handle: u64, tap: &Tap, out: &mut Vec<u8>) {
         let parameters = [tap.card_id, 1, tap.station_id].map(Parameter::Integer);
-        volt::encode_call(&self.procedure, handle, &parameters[..self.parameters], out);
+        volt::encode_call(self.procedure, handle, &parameters, out);
     }
 
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {

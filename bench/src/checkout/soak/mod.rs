@@ -15,9 +15,10 @@ use crate::{
         callers::{self, CallersResult, Calls},
         connection::Connection,
         open_loop::Schedule,
+        tally::Tally,
     },
     machine,
-    node::metrics,
+    node::{exports, metrics},
     samples::Samples,
     transit::{random::Random, reference::Outcome},
     wire::http::{HttpCodec, post},
@@ -41,23 +42,31 @@ const CONNECTIONS: usize = 128;
 /// The fraction of the requested rate below which the load no longer counts as constant.
 const RATE_SHARE_MIN: f64 = 0.95;
 
+/// The responses of a whole run, and those to the requests of each TTL period.
+struct Load {
+    total: CallersResult,
+    periods: Vec<Tally>,
+}
+
 pub(crate) fn run(args: &SoakArgs, samples: &mut Samples) -> Result<()> {
     // An unusable path should fail now, not at the end of a long run.
     fs::write(&args.chart, "").with_context(|| format!("cannot write {}", args.chart.display()))?;
 
     let node = start(args)?;
-    let (readings, load) = measure(&node, args)
+    let (readings, Load { total: load, periods }) = measure(&node, args)
         .with_context(|| format!("the run failed; the server log ends with:\n{}", node.log_tail()))?;
 
-    report::record(samples, &readings, args.memory_mib.into());
-    samples
-        .record_values(&[("p99 ms", load.tally.latency_ms(0.99)), ("max ms", load.tally.max_latency_ms())]);
+    report::record(samples, &readings, &periods, args.memory_mib.into());
     samples.versions.insert("tollgate".to_owned(), node.version());
     fs::write(&args.chart, report::plot(&readings, args.memory_mib.into()))?;
     eprintln!("wrote {}", args.chart.display());
 
     if let Some(error) = &load.tally.first_failure {
         bail!("{} requests failed, the first with: {error}", load.tally.counts.failed);
+    }
+    if args.lake {
+        let progress = exports::progress(node.http())?;
+        ensure!(progress.is_clean() && progress.lag_rows < progress.acknowledged, "{progress:?}");
     }
     ensure!(
         load.per_second() >= RATE_SHARE_MIN * f64::from(args.rate),
@@ -100,12 +109,20 @@ fn start(args: &SoakArgs) -> Result<Tollgate> {
     }
 
     node.deploy(&directory)?;
+    if args.lake {
+        let lake = node.data_dir().with_file_name("lake");
+        node.stop();
+        node.configure(&format!("\n[[export]]\nname = 'lake'\nto = {lake:?}\npacks = ['checkouts']\n"))?;
+        node.configure("every_ms = '10s'\n")?;
+        node.restart()?;
+    }
+
     machine::settle()?;
     Ok(node)
 }
 
 /// Takes readings at fixed times while another thread sends the load. The first reading precedes the load.
-fn measure(node: &Tollgate, args: &SoakArgs) -> Result<(Vec<Reading>, CallersResult)> {
+fn measure(node: &Tollgate, args: &SoakArgs) -> Result<(Vec<Reading>, Load)> {
     let decisions = Arc::new(AtomicU64::new(0));
     let mut readings = vec![read(node, &decisions)?];
 
@@ -143,12 +160,13 @@ fn read(node: &Tollgate, decisions: &AtomicU64) -> Result<Reading> {
         row_bytes: metrics::sum(&gauges, "tollgate_table_disk_bytes"),
         file_bytes: metrics::sum(&gauges, "tollgate_disk_tier_bytes"),
         directory_bytes: machine::directory_bytes(&node.data_dir()) as f64,
+        checkouts: metrics::sum(&gauges, "tollgate_table_rows{table=\"CHECKOUTS\""),
         disk_checkouts: metrics::sum(&gauges, "tollgate_table_disk_rows{table=\"CHECKOUTS\""),
     })
 }
 
 /// Sends the whole load, and counts the successful responses in `decisions`.
-fn send(address: SocketAddr, args: &SoakArgs, decisions: &AtomicU64) -> Result<CallersResult> {
+fn send(address: SocketAddr, args: &SoakArgs, decisions: &AtomicU64) -> Result<Load> {
     let connect = |_| Connection::<Vec<u8>>::new(TcpStream::connect(address)?, Box::new(HttpCodec));
     let mut connections = (0..CONNECTIONS).map(connect).collect::<Result<Vec<_>>>()?;
 
@@ -166,11 +184,19 @@ fn send(address: SocketAddr, args: &SoakArgs, decisions: &AtomicU64) -> Result<C
         post("/checkout", &body.to_string())
     };
 
-    let seconds = f64::from(args.periods) * f64::from(args.ttl_seconds);
-    let calls = Calls { per_second: Some(args.rate.into()), seconds, max_calls: u64::MAX };
-    callers::run(&calls, &mut next, &mut connections, &mut |_, reply| {
+    let calls_per_period = u64::from(args.rate) * u64::from(args.ttl_seconds);
+    let max_calls = u64::from(args.periods) * calls_per_period;
+    let calls = Calls { per_second: Some(args.rate.into()), seconds: u32::MAX.into(), max_calls };
+
+    let mut periods = Vec::from_iter((0..args.periods).map(|_| Tally::new()));
+    let schedule = Schedule::new(clock::now_ns(), args.rate.into());
+    let total = callers::run(&calls, &mut next, &mut connections, &mut |call, reply| {
+        let latency_ns = clock::now_ns().saturating_sub(schedule.intended_ns(call));
+        periods[(call / calls_per_period) as usize].reply(reply, latency_ns);
         decisions.fetch_add(u64::from(reply.outcome != Outcome::Failed), Relaxed);
-    })
+    })?;
+
+    Ok(Load { total, periods })
 }
 
 #[cfg(test)]
@@ -212,12 +238,13 @@ mod tests {
         let node = start(&SoakArgs { ttl_seconds: 3600, ..args.clone() }).unwrap();
         let (readings, load) = measure(&node, &args).unwrap();
         assert_eq!(readings.len(), 2 * READINGS_PER_PERIOD + 1);
-        assert_eq!(load.tally.counts.accepted, 400, "{:?}", load.tally.first_failure);
+        let accepted = Vec::from_iter(load.periods.iter().map(|period| period.counts.accepted));
+        assert_eq!(accepted, [200, 200], "{:?}", load.total.tally.first_failure);
 
         node.post("/api/v1/admin/snapshot", "{}").unwrap();
         assert!(clock::wait_until(Duration::from_secs(60), || {
             let last = read(&node, &AtomicU64::new(0)).unwrap();
-            [last.used_bytes, last.row_bytes, last.file_bytes, last.disk_checkouts]
+            [last.used_bytes, last.row_bytes, last.file_bytes, last.checkouts, last.disk_checkouts]
                 .iter()
                 .all(|value| *value > 0.0)
         }));

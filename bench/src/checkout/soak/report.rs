@@ -2,6 +2,7 @@
 
 use crate::{
     chart::{self, Panel},
+    load::tally::Tally,
     samples::Samples,
 };
 
@@ -24,7 +25,8 @@ pub(super) struct Reading {
     pub(super) file_bytes: f64,
     /// The size of the data directory, including the log and the files of the previous snapshot.
     pub(super) directory_bytes: f64,
-    /// The number of unexpired checkouts on disk.
+    /// The number of unexpired checkouts, and of those on disk.
+    pub(super) checkouts: f64,
     pub(super) disk_checkouts: f64,
 }
 
@@ -55,6 +57,10 @@ impl Interval<'_> {
         ratio(1e6 * self.increase(|reading| reading.cpu_seconds), self.increase(|reading| reading.decisions))
     }
 
+    fn percent_on_disk(self) -> f64 {
+        100.0 * ratio(self.mean(|reading| reading.disk_checkouts), self.mean(|reading| reading.checkouts))
+    }
+
     fn file_bytes_per_checkout(self) -> f64 {
         ratio(self.mean(|reading| reading.file_bytes), self.mean(|reading| reading.disk_checkouts))
     }
@@ -81,13 +87,16 @@ pub(super) fn progress(readings: &[Reading]) -> String {
     )
 }
 
-/// Records one row per TTL period, and a summary of the last period.
-pub(super) fn record(samples: &mut Samples, readings: &[Reading], limit_mib: f64) {
+/// Records one row per TTL period, and a summary of the last period. `tallies` has one element per period.
+pub(super) fn record(samples: &mut Samples, readings: &[Reading], tallies: &[Tally], limit_mib: f64) {
     let periods = periods(readings);
-    for (index, period) in periods.iter().enumerate() {
+    for (index, (period, tally)) in periods.iter().zip(tallies).enumerate() {
         let columns = [
             ("Decisions/s", period.rate()),
             ("CPU µs/decision", period.cpu_us_per_decision()),
+            ("p99 ms", tally.latency_ms(0.99)),
+            ("Max ms", tally.max_latency_ms()),
+            ("On disk %", period.percent_on_disk()),
             ("Max memory MiB", period.peak_mib(|reading| reading.used_bytes)),
             ("Max data files MiB", period.peak_mib(|reading| reading.file_bytes)),
             ("Max directory MiB", period.peak_mib(|reading| reading.directory_bytes)),
@@ -157,12 +166,15 @@ mod tests {
             cpu_seconds: (number + number.saturating_sub(2 * READINGS_PER_PERIOD)) as f64,
             row_bytes: 640.0 * MIB,
             file_bytes: 200_000.0,
+            checkouts: 1250.0,
             disk_checkouts: 1000.0,
             ..Reading::default()
         }));
 
         let mut samples = Samples::default();
-        record(&mut samples, &readings, 64.0);
+        record(&mut samples, &readings, &[Tally::new(), Tally::new(), Tally::new()], 64.0);
+        assert_eq!(samples.summary("TTL period", "3", "On disk %").unwrap().median, 80.0);
+
         let value = |row| samples.summary("Measure", row, "Value").unwrap().median;
         assert_eq!(value("CPU per decision, last period / first"), 2.0);
         assert_eq!(value("file bytes per checkout"), 200.0);

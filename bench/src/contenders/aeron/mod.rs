@@ -63,17 +63,17 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
     let saturated = run_phase(cluster, 0, plan.max_taps, Pace::Closed { window, seconds: plan.seconds })?;
     let counts = saturated.tally.counts;
     let per_second = (counts.total() - counts.failed) as f64 * 1e9 / saturated.elapsed_ns;
-    let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
-    let half_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
+    let calls_per_s = plan.rate;
+    let paced_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
 
-    // Reload the cards so that the open loop replays the same taps, as for the other contenders.
+    // Reload the cards so that the open loop sends the same taps as for the other contenders.
     load(cluster, plan.population)?;
     machine::settle()?;
-    let half = run_phase(cluster, 0, half_calls, Pace::Open { calls_per_s })?;
+    let paced = run_phase(cluster, 0, paced_calls, Pace::Open { calls_per_s })?;
     let single_calls = MAX_SINGLE_CALLS.min(plan.max_taps);
     let single = run_phase(
         cluster,
-        half.calls,
+        paced.calls,
         single_calls,
         Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) },
     )?;
@@ -84,23 +84,23 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         connections: 1,
         window,
         decisions_per_s: per_second.round(),
-        p50_ms: half.tally.latency_ms(0.5),
-        p99_ms: half.tally.latency_ms(0.99),
-        p999_ms: half.tally.latency_ms(0.999),
-        max_ms: half.tally.max_latency_ms(),
-        half_rate_per_s: calls_per_s.round(),
-        half_rate_max_in_flight: half.max_in_flight,
-        generator_lag_ms: half.late_ns / 1e6,
+        p50_ms: paced.tally.latency_ms(0.5),
+        p99_ms: paced.tally.latency_ms(0.99),
+        p999_ms: paced.tally.latency_ms(0.999),
+        max_ms: paced.tally.max_latency_ms(),
+        paced_per_s: calls_per_s.round(),
+        paced_max_in_flight: paced.max_in_flight,
+        generator_lag_ms: paced.late_ns / 1e6,
         single_p50_ms: single.tally.latency_ms(0.5),
         single_p99_ms: single.tally.latency_ms(0.99),
         accepted: counts.accepted,
         rejected: counts.rejected,
         fraud: counts.fraud,
-        errors: counts.failed + half.tally.counts.failed + single.tally.counts.failed,
+        errors: counts.failed + paced.tally.counts.failed + single.tally.counts.failed,
         generator_ns_per_call: saturated.client_ns / saturated.calls as f64,
         contender_ns_per_call: saturated.node_ns / saturated.calls as f64,
-        half_generator_ns_per_call: half.client_ns / half.calls as f64,
-        half_contender_ns_per_call: half.node_ns / half.calls as f64,
+        paced_generator_ns_per_call: paced.client_ns / paced.calls as f64,
+        paced_contender_ns_per_call: paced.node_ns / paced.calls as f64,
         load_seconds,
         resident_mib: machine::resident_bytes(cluster.node_id()) >> 20,
     })
@@ -123,7 +123,7 @@ mod tests {
             connections: None,
             window: None,
             max_taps: 3_000,
-            rate: None,
+            rate: 6_000.0,
         };
 
         let results = run(&plan).unwrap();

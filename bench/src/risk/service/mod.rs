@@ -1,7 +1,7 @@
 //! Benchmarks HTTP services that implement `POST /api/v1/risk/assess`.
 //!
 //! Each service is first verified against the reference model. The benchmark then measures its saturated
-//! throughput and its latency at half load.
+//! throughput and its latency at a fixed rate.
 
 pub(super) mod fastapi;
 pub(super) mod null;
@@ -25,6 +25,9 @@ use crate::{
 use tollgate_testkit::published_assessment::{Request, random_request};
 
 const PATH: &str = "/api/v1/risk/assess";
+
+/// Requests per second in the open loop, which the slowest service must sustain.
+pub(crate) const FIXED_RATE: f64 = 150.0;
 
 /// Number of pre-encoded requests that the timed phases cycle through.
 const DISTINCT_REQUESTS: usize = if cfg!(test) { 10 } else { 100_000 };
@@ -51,7 +54,7 @@ pub(super) trait Service {
 
 /// Parameters of the service benchmark.
 pub(crate) struct Plan {
-    /// Duration of the saturated phase and of the half-load phase.
+    /// Duration of the saturated phase and of the fixed-rate phase.
     pub(crate) seconds: f64,
     pub(crate) seed: u64,
     /// Number of responses to verify before timing starts.
@@ -59,8 +62,8 @@ pub(crate) struct Plan {
     pub(crate) callers: Option<usize>,
 }
 
-/// The results of one service. Latencies are measured at half load unless the name says otherwise. Fields for
-/// the saturated phase are 0 if that phase was skipped.
+/// The results of one service. Latencies are measured at `FIXED_RATE` unless the name says otherwise. Fields
+/// for the saturated phase are 0 if that phase was skipped.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurement {
     pub(crate) name: &'static str,
@@ -117,18 +120,17 @@ fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Re
         errors: failures(name, &saturated.tally),
         ..Measurement::default()
     };
-    open_loop(measurement, responses_per_s / 2.0, plan, &mut next_call, &mut connections)
+    open_loop(measurement, plan, &mut next_call, &mut connections)
 }
 
-/// Runs an open loop at `per_second` and adds its latencies to `measurement`.
+/// Runs an open loop at `FIXED_RATE` and adds its latencies to `measurement`.
 fn open_loop(
     measurement: Measurement,
-    per_second: f64,
     plan: &Plan,
     next_call: &mut dyn FnMut() -> Vec<u8>,
     connections: &mut [Connection<Vec<u8>>],
 ) -> anyhow::Result<Measurement> {
-    let calls = Calls { per_second: Some(per_second), seconds: plan.seconds, max_calls: u64::MAX };
+    let calls = Calls { per_second: Some(FIXED_RATE), seconds: plan.seconds, max_calls: u64::MAX };
     let result = callers::run(&calls, next_call, connections, &mut |_, _| {})?;
     Ok(Measurement {
         p50_ms: result.tally.latency_ms(0.5),

@@ -22,8 +22,8 @@ const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
 /// Size of the circular log file, which is preallocated like Tollgate's write-ahead log.
 const LOG_BYTES: usize = if cfg!(test) { 1 << 12 } else { 64 << 20 };
 
-/// Measures the baseline with the connection count and half-load rate of `other`. `directory` must be on the
-/// disk that the other service used.
+/// Measures the baseline with the connection count of `other`. `directory` must be on the disk that the
+/// other service used.
 pub(in crate::risk) fn run(
     other: &Measurement,
     plan: &Plan,
@@ -46,15 +46,13 @@ pub(in crate::risk) fn run(
     let server = std::thread::spawn(move || serve(sockets, &log));
     let measurement = Measurement {
         name: "null",
-        version: format!("baseline without rules, at the same request rate as {}", other.name),
+        version: format!("baseline without rules, with as many connections as {}", other.name),
         callers: other.callers,
         ..Measurement::default()
     };
 
     let mut next_call = || requests.next().expect("a cycle never ends");
-    let mut pass = |measurement| {
-        open_loop(measurement, other.responses_per_s / 2.0, plan, &mut next_call, &mut connections)
-    };
+    let mut pass = |measurement| open_loop(measurement, plan, &mut next_call, &mut connections);
 
     // Run twice. The first pass only triggers the page faults of the connection buffers. For other services,
     // the saturated phase has the same effect.
@@ -109,8 +107,7 @@ mod tests {
 
     #[test]
     fn baseline_completes_without_errors() {
-        let other =
-            Measurement { name: "another", callers: 3, responses_per_s: 2_000.0, ..Measurement::default() };
+        let other = Measurement { name: "another", callers: 3, ..Measurement::default() };
         let plan = Plan { seconds: 0.05, seed: 1, verified: 0, callers: None };
         let measurement = run(&other, &plan, &std::env::temp_dir()).unwrap();
         assert!(measurement.errors == 0 && measurement.max_ms > 0.0, "{measurement:?}");
