@@ -493,3 +493,19 @@ fn renamed_export_does_not_repeat_decisions() {
     assert_eq!(shop.check_training_set(&server), 7);
     shop.wait_for_rows("pays", 7);
 }
+
+#[test]
+fn histories_have_the_events_of_all_policies_of_a_table() {
+    let shop = Shop::new(false);
+    let refund = POLICY.replace("policy = \"pay\"", "policy = \"refund\"").replace("/pay", "/refund");
+    shop.write("shop/refund.toml", &refund);
+    let server = Server::with(&shop.settings("packs = ['shop']"));
+    let event =
+        json!({ "id": "r", "account": "ann0", "shop": "shop0", "cents": 5, "at": "2025-03-01T09:00:00Z" });
+    server.post_ok("/refund", &event);
+    pay(&server, "p", 0..2);
+    shop.wait_for_rows("pays", 3);
+
+    shop.run(&server, "rules export shop --policy pay --events lake --output set.parquet");
+    assert_eq!(texts(&read(&shop.path("set.parquet")), &["id", "spent"]), ["p0 5", "p1 0"]);
+}

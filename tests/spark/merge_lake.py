@@ -11,6 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import session
+from pyspark.sql import functions as F
 from tollgate import Client
 from tollgate.spark import merge_lake, read_lake, training_set
 
@@ -73,13 +74,17 @@ class MergeLake(unittest.TestCase):
         # Events with equal timestamps arrive against the order of their IDs.
         for number in range(60):
             event = {"id": f"sale{99 - number}", "at": f"2025-03-01T10:{number // 6:02}:00Z", "cents": number}
+            event["shop"] = "corner"
             event |= {"account": f"buyer{number % 4}", "pan": f"400000000000000{number % 3}"}
             client.decide("/api/v1/sale", event)
 
         label("market.sale", "sale98", "fraud", "2025-03-01T10:04:30Z")
         run("rules", "erase", "market", "buyer", "buyer3")
+
+        # This seller's key is also that of the buyer whose event has the label.
+        run("rules", "erase", "market", "seller", "buyer1")
         run("sql", "UPDATE sales SET label = 'fraud' WHERE id = 'sale99'")
-        await_export(lake, "key_hash", "'edit'")
+        await_export(lake, "'field': 'shop'", "'edit'")
 
         # Only a compiled procedure can refuse an event.
         shutil.copytree(lake, "refusals", ignore=shutil.ignore_patterns(".*"))
@@ -89,19 +94,27 @@ class MergeLake(unittest.TestCase):
             column = table.column_names.index("tollgate_origin")
             pq.write_table(table.set_column(column, "tollgate_origin", pa.array(origins)), path)
 
-        run("rules", "export", str(pack), "--events", "refusals", "--output", "expected.parquet")
+        options = ["--policy=sale", "--events=refusals", "--output=expected.parquet"]
+        run("rules", "export", str(pack), *options)
         expected = sorted_rows(pq.read_table("expected.parquet"))
         self.assertEqual(len(expected), 36)
 
         with self.assertWarnsRegex(UserWarning, "raw files.*read_lake"):
-            training_set(pack, spark.read.parquet(os.path.abspath("refusals/sales")))
+            raw = spark.read.parquet(os.path.abspath("refusals/sales"))
+            training_set(pack, raw, policy="sale")
         with self.assertWarnsRegex(UserWarning, "SQL or `tollgate load` wrote to sales"):
             events = read_lake(spark, "refusals", "sales")
-        self.assertEqual(sorted_rows(training_set(pack, events, buckets=3).toArrow()), expected)
+        found = training_set(pack, events, policy="sale", buckets=3)
+        self.assertEqual(sorted_rows(found.toArrow()), expected)
+
+        mixed = events.withColumn("tollgate_policy", F.lit("market.refund"))
+        with self.assertRaisesRegex(Exception, "events of market.refund.*one process"):
+            training_set(pack, mixed, policy="sale")
 
         merge_lake(spark, "refusals", "warehouse")
         events = spark.read.format("delta").load(os.path.abspath("warehouse/sales"))
-        self.assertEqual(sorted_rows(training_set(pack, events, buckets=2).toArrow()), expected)
+        found = training_set(pack, events, policy="sale", buckets=2)
+        self.assertEqual(sorted_rows(found.toArrow()), expected)
 
     def test_labels_erasures_and_widened_columns(self) -> None:
         lake = Path(os.environ["LAKE"])

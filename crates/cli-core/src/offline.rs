@@ -137,8 +137,11 @@ impl FileReplay<'_> {
         let mut buffer = Vec::new();
         log.label_delay_us = self.options.label_delay;
 
-        for (number, &(policy, path)) in (0..).zip(&self.files) {
-            let policy = pack.policy(policy)?;
+        let sources = self.files.iter().map(|&(policy, path)| Ok((pack.policy(policy)?, path)));
+        let mut sources = sources.collect::<Result<Vec<_>>>()?;
+
+        for number in 0_u32.. {
+            let Some(&(policy, path)) = sources.get(number as usize) else { break };
             let mut file = EventFile::open(&events_of(path, policy), self.options)?;
             if files.iter().any(|other| other.rejects.path() == file.rejects.path()) {
                 file.number_rejects(number + 1);
@@ -159,7 +162,12 @@ impl FileReplay<'_> {
 
             log.has_made_up_dates |= mapping.has_made_up_dates();
             while file.advance()? {
-                if mapping.is_for_other_policy(|column| file.data.cell(column)) {
+                // An export mixes the policies of a table, so it is read once for each of them.
+                if let Some(name) = mapping.other_policy(|column| file.data.cell(column)) {
+                    if sources.iter().all(|(known, _)| known.id.full_name != name) {
+                        let other = policies.iter().find(|other| other.id.full_name == name);
+                        sources.extend(other.map(|other| (&**other, path)));
+                    }
                     continue;
                 }
 

@@ -256,8 +256,13 @@ fn prepare(
         }
 
         let cell = |column: usize| indexes[column].filter(|it| has_value[*it]).map(|it| texts[it].as_str());
-        if mapping.is_for_other_policy(cell) {
-            continue;
+        if let Some(other) = mapping.other_policy(cell) {
+            bail!(
+                "the input has events of {other}, which are part of the histories of {}; use one process \
+                 (`tollgate rules backtest --events` or `export --events`), or filter on {} to ignore them",
+                job.policy.id.full_name,
+                lake::POLICY
+            );
         }
 
         match mapping.read(job.policy, Some(&key), 0, cell, std::mem::take(&mut buffer)) {

@@ -100,7 +100,7 @@ def erasure_conditions(erasures: DataFrame, name: str, columns: list[str]) -> li
 
     keys = erasures.where("key_hash IS NOT NULL")
     if name == CHANGES:
-        found = [(keys, f"t.name = s.name AND {has_key('key')}")]
+        found = [(keys, f"t.name = s.name AND t.key_column <=> s.field AND {has_key('key')}")]
     else:
         keys = keys.where(F.col("name") == name)
         fields = [row.field for row in keys.select("field").distinct().collect() if row.field in columns]

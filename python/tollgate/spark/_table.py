@@ -6,6 +6,7 @@ by the next one.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -91,6 +92,9 @@ def merge_lake(spark: SparkSession, lake: str, tables: str) -> dict[str, int]:
                 each.erase(erasure_conditions(new, name, each.read().columns))
             elif name in files:
                 spark.sql(f"VACUUM {each.name}")
+
+    if erasures.exists() and not erasures.read().where(is_undone).isEmpty():
+        warnings.warn("a restore has undone erasures, which stay in effect in the tables", stacklevel=2)
 
     for paths in files.values():
         source.remove(paths)

@@ -56,6 +56,14 @@ impl ColumnMapping {
             );
         }
 
+        if event.uses_caller_time() {
+            warnings.push(
+                "events and labels are replayed in the order of their times, so the values differ from the \
+                 server's around those that arrived late"
+                    .to_string(),
+            );
+        }
+
         let label_type = event.label.map(|column| catalog.table(event.table).columns[column].column_type);
         let writers =
             policies.iter().filter(|other| other.stores_decisions() && other.event.table == event.table);
@@ -85,11 +93,11 @@ impl ColumnMapping {
         })
     }
 
-    /// Returns whether a row is an exported decision of another policy that writes the same table.
-    pub fn is_for_other_policy<'r>(&self, cell: impl Fn(usize) -> Option<&'r str>) -> bool {
-        self.exported.as_ref().is_some_and(|ExportedColumns { policy, siblings, .. }| {
-            policy.and_then(cell).is_some_and(|name| siblings.iter().any(|sibling| sibling == name))
-        })
+    /// Returns the full name of the policy that decided a row, if it is another one that writes the same
+    /// table. Such a row belongs in the histories, but has that policy's fields.
+    pub fn other_policy<'r>(&self, cell: impl Fn(usize) -> Option<&'r str>) -> Option<&'r str> {
+        let ExportedColumns { policy, siblings, .. } = self.exported.as_ref()?;
+        policy.and_then(cell).filter(|name| siblings.iter().any(|sibling| sibling == name))
     }
 
     /// Returns the position of an exported decision in the commit order, or zeros for any other row.
@@ -107,7 +115,7 @@ impl ColumnMapping {
         cell: impl Fn(usize) -> Option<&'r str>,
         mut values: Vec<Value>,
     ) -> Result<PastEvent<'r>, RowError> {
-        if self.is_for_other_policy(&cell) {
+        if self.other_policy(&cell).is_some() {
             return Err(RowError::new(format!("another policy than {} decided it", policy.id.full_name)));
         }
 

@@ -50,10 +50,11 @@ const DECISION_FIELDS: [(&str, FieldType); 8] = [
     ("tollgate_features", TEXT),
     (lake::ORIGIN, TEXT),
 ];
-const CHANGE_FIELDS: [(&str, FieldType); 9] = [
+const CHANGE_FIELDS: [(&str, FieldType); 10] = [
     ("kind", TEXT),
     ("name", TEXT),
     ("key", TEXT),
+    ("key_column", TEXT),
     (lake::EVENT, TEXT),
     ("field", TEXT),
     ("value", TEXT),
@@ -197,6 +198,7 @@ impl<'s> BatchFiles<'s> {
             kind.into(),
             name,
             text(entry.key),
+            text(self.key_column(&entry.subject)),
             text(entry.event),
             text(entry.field),
             text(entry.value),
@@ -205,6 +207,16 @@ impl<'s> BatchFiles<'s> {
             (!entry.is_superseded).into(),
         ];
         self.push(CHANGES, &fields(&CHANGE_FIELDS), row, at).map(|()| true)
+    }
+
+    /// Returns the column that identifies the changes of a table. A list has none.
+    fn key_column(&self, subject: &str) -> Option<String> {
+        if let Some(policy) = super::writers(self.registry, subject).next() {
+            return Some(policy.event.names[policy.home()].clone());
+        }
+
+        let table = self.catalog().table(self.catalog().find(subject)?);
+        Some(table.columns[table.primary_key.as_ref()?.columns[0]].name.to_lowercase())
     }
 
     fn push_decision(&mut self, entry: &Entry, mut at: Position) -> Result<bool> {
