@@ -31,6 +31,14 @@ impl Session {
             return Ok(());
         };
 
+        if registry.policies().iter().any(|policy| policy.stores_decisions() && policy.event.table == id) {
+            let message = format!(
+                "cannot overwrite {name} from Spark because it holds a policy's events; nothing was changed. \
+                 Write the events to Parquet, and add them with `tollgate rules import`"
+            );
+            return Err(Error::new(code::OBJECT_IN_USE, message));
+        }
+
         let columns = registry.catalog().table(id).visible().iter().map(|column| column.name.to_lowercase());
         let columns = Vec::from_iter(columns).join(", ");
         let message = format!(
