@@ -135,7 +135,7 @@ impl PartitionExportStats {
         let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
         PartitionExportStatus {
             export: self.export.clone(),
-            mode: self.mode.map_or("pictures", ExportMode::name).to_string(),
+            mode: self.mode.map_or("full_table", ExportMode::name).to_string(),
             stream: self.stream_name.clone(),
             partition: self.partition,
             topic: self.topic.clone(),

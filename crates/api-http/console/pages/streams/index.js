@@ -44,7 +44,7 @@ const EXPORT_COLUMNS = [
   { header: "Export", rowHeader: true, cell: (item) => item.export },
   {
     header: "Source",
-    cell: ({ mode, stream }) => (mode === "pictures" ? `${stream} (full table export)` : streamLink(stream)),
+    cell: ({ mode, stream }) => (mode === "full_table" ? `${stream} (full table export)` : streamLink(stream)),
   },
   {
     header: "Destination",
