@@ -1,6 +1,6 @@
 """Client for Tollgate: decisions, labels, imports, training sets and models.
 
-See docs/guides/python.md in the Tollgate repository.
+See docs/guides/clients.md in the Tollgate repository.
 """
 
 from ._client import Client, Decision, ImportResult, Label, LabelResult

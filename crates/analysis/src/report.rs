@@ -29,7 +29,7 @@ use tollgate_schema::timestamp::MICROS_PER_DAY;
 /// A rule is reported as idle if it matched only genuine events during this period before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
-/// Builds the report for a pack. docs/guides/investigations.md describes the result.
+/// Builds the report for a pack. docs/guides/reports.md describes the result.
 pub fn run(
     snapshot: &HistorySnapshot<'_>,
     policies: &Policies,

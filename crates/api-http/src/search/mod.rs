@@ -1,4 +1,4 @@
-//! Decision search: `/api/v1/decisions`, its CSV export, totals and groups (docs/guides/searching.md).
+//! Decision search: `/api/v1/decisions`, its CSV export, totals and groups (docs/reference/http-api.md).
 
 pub mod export;
 mod fields;
