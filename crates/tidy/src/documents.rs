@@ -69,22 +69,23 @@ fn invariants_reference_existing_tests() {
 }
 
 #[test]
-fn pci_dss_table_references_existing_tests() {
+fn tables_of_guarantees_reference_existing_tests() {
     let sources = sources();
     let tests = tests(&sources);
-    let document = sources
-        .iter()
-        .find(|source| source.path == "docs/operations/pci-dss.md")
-        .expect("the document exists");
-    let rows = document.text.lines();
-    let named: Vec<&str> = rows
-        .filter_map(|row| row.rsplit('|').nth(1))
-        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
-        .collect();
-    let missing: Vec<String> =
-        named.iter().filter(|name| !tests.contains(*name)).map(|name| name.to_string()).collect();
-    assert_no_violations("the tests in the PCI DSS table must exist", &missing);
-    assert!(named.len() > 20, "too few tests found in the PCI DSS table");
+
+    for page in ["docs/concepts/guarantees.md", "docs/operations/pci-dss.md"] {
+        let document = sources.iter().find(|source| source.path == page).expect("the document exists");
+        let rows = document.text.lines();
+        let named: Vec<&str> = rows
+            .filter_map(|row| row.rsplit('|').nth(1))
+            .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+            .collect();
+        let missing: Vec<String> =
+            named.iter().filter(|name| !tests.contains(*name)).map(|name| name.to_string()).collect();
+
+        assert_no_violations(&format!("the tests in the last column of {page} must exist"), &missing);
+        assert!(named.len() > 20, "too few tests found in {page}");
+    }
 }
 
 #[test]
