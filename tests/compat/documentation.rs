@@ -105,21 +105,32 @@ fn wildcards_match_in_order() {
 }
 
 /// Runs a page whose reader works in a clone of the repository.
-fn run_page_with_examples(page: &str) {
+fn run_page_with_examples(page: &str, setup: &str) {
     let directory = tempfile::tempdir().unwrap();
     let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
     programs::run(Command::new("cp").args(["-r", examples]).arg(directory.path()));
-    run_page(page, "", directory.path());
+    run_page(page, setup, directory.path());
 }
 
 #[test]
 fn readme_commands_print_the_documented_output() {
-    run_page_with_examples("README.md");
+    // The demo is healthy before it has loaded its cards, so wait until the cloned card is in the stream.
+    const SETUP: &str = r#"
+cargo() {
+    for _ in $(seq 180); do
+        test "$2" = stream && ! "$TOLLGATE" "${@:2}" | grep -w CARD_ID=4242 >/dev/null || break
+        sleep 1
+    done
+    test "$1" = tollgate && "$TOLLGATE" "${@:2}"
+}
+"#;
+
+    run_page_with_examples("README.md", SETUP);
 }
 
 #[test]
 fn own_data_guide_prints_the_documented_output() {
-    run_page_with_examples("docs/guides/own-data.md");
+    run_page_with_examples("docs/guides/own-data.md", "");
 }
 
 #[test]

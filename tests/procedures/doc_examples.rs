@@ -11,6 +11,7 @@ use crate::support::{
 fn code_blocks_match_their_sources() {
     for (document, language, sources) in [
         ("README.md", "toml", &["examples/checkout/orders.toml"][..]),
+        ("README.md", "rust", &["examples/own_procedure.rs"]),
         (
             "docs/guides/stored-procedures.md",
             "rust",
