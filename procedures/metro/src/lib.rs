@@ -26,15 +26,7 @@ const TAP: [&str; 5] = ["card_id", "date_time", "station_id", "activity_code", "
 
 /// Returns a registry with the metro's tables, procedures and fraud rules.
 pub fn registry() -> Registry {
-    registry_with([])
-}
-
-/// Returns the metro's registry with additional procedures for its tables.
-///
-/// # Panics
-/// Panics if a procedure's name is already in use, or it references an unknown table.
-pub fn registry_with(additional: impl IntoIterator<Item = Procedure>) -> Registry {
-    let registry = Registry::new().schema("metro", metro::DDL, procedures().into_iter().chain(additional));
+    let registry = Registry::new().schema("metro", metro::DDL, procedures());
     registry
         .and_then(|registry| registry.pack(&pack()))
         .expect("the metro schema, procedures and rules must be valid")
