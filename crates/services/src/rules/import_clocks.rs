@@ -2,7 +2,7 @@
 //!
 //! A rule that runs before the imports have reached its time would miss events, so it waits for them. In
 //! turn, the slowest import waits for the timers that are due before its next record, so that the events of a
-//! backlog see their side effects. Both apply only to the packs that an import [feeds](ImportClock::feeds).
+//! backlog see their side effects. Both apply only to the packs that an import feeds.
 
 use parking_lot::Mutex;
 use std::{
