@@ -223,7 +223,9 @@ impl Section<'_> {
         let (idle, rows): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| row.metrics.hits == 0 && row.unique_catches.is_some());
 
+        // A reason with placeholders describes one event, and not the rule.
         let title = |row: &RuleRow<'_>| match (row.reason, row.unique_catches) {
+            (Some(reason), _) if reason.contains('{') => escape(row.name),
             (Some(reason), Some(_)) => escape(&cell(&reason)) + &element("small", row.name),
             (Some(reason), None) => element("strong", reason),
             (None, _) => escape(row.name),
