@@ -225,7 +225,7 @@ impl Section<'_> {
 
         // A reason with placeholders describes one event, and not the rule.
         let title = |row: &RuleRow<'_>| match (row.reason, row.unique_catches) {
-            (Some(reason), _) if reason.contains('{') => escape(row.name),
+            (Some(template), _) if template.contains('{') => escape(row.name),
             (Some(reason), Some(_)) => escape(&cell(&reason)) + &element("small", row.name),
             (Some(reason), None) => element("strong", reason),
             (None, _) => escape(row.name),
