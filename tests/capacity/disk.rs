@@ -329,14 +329,18 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
             snapshot(&cluster.nodes[leader]);
         }
 
-        // The number of files depends on when the leader last flushed.
-        cluster.nodes[follower].spawn();
-        let transfers = || {
-            let log = cluster.nodes[follower].log();
-            Vec::from_iter(log.lines().filter(|line| line.contains("received data files")).map(String::from))
+        let names = |server: &Server| -> BTreeSet<_> {
+            data_files(server).iter().map(|path| path.file_name().unwrap().to_owned()).collect()
         };
-        let is_expected = |line: &String| line.ends_with("reused=0") == (round == 0);
-        assert!(wait::until_true(|| transfers().iter().any(is_expected)).is_some(), "{:?}", transfers());
+        let existing = if round == 0 { BTreeSet::new() } else { names(&cluster.nodes[follower]) };
+        let offered = names(&cluster.nodes[leader]);
+        let reused = offered.intersection(&existing).count();
+        assert_eq!(reused > 0, round > 0);
+
+        // The manifest of the older snapshot is not needed.
+        let fetched = offered.len() - reused - 1;
+        cluster.nodes[follower].spawn();
+        cluster.nodes[follower].wait_for_log(&format!("fetched={fetched} reused={reused}"));
         cluster.leader();
     }
 
