@@ -45,8 +45,8 @@ fn has_delayed_side_effects(policy: &Policy) -> bool {
     policy.follow_ups.iter().any(|follow_up| follow_up.rules.logic.has_side_effects())
 }
 
-/// Notes an event that is restamped, if side effects then follow the record instead of the event. Such an
-/// event cannot be told from a backdated one, so only the operator can choose the right time.
+/// Records a restamped event if its side effects follow the record's timestamp. It is indistinguishable from
+/// a backdated event, so only the operator can choose the right time.
 #[inline]
 pub(super) fn note_if_restamped(policy: &Policy, at_us: i64, queued_us: Option<i64>) {
     if queued_us.is_some_and(|queued_us| at_us < queued_us - RESTAMPED_US)
