@@ -7,8 +7,7 @@ use crate::support::{
     Server, Settings, ad_hoc,
     cells::{Cells, POLICY, TOPIC_PARTITIONS, payment, write_pack},
     cluster::run_cli,
-    http,
-    import::{self, Source, dead_letters, wait_for, wait_for_offsets},
+    import::{self, Source, dead_letters, table_status, wait_for, wait_for_offsets},
     line,
     postgres_client::PostgresClient,
     programs, wait,
@@ -67,13 +66,6 @@ fn failure(command: &mut Command) -> String {
 #[track_caller]
 fn assert_contains(text: &str, expected: &str) {
     assert!(text.contains(expected), "{expected:?} is not in {text}");
-}
-
-/// Returns a figure of a table's storage status, such as `rows`.
-fn table_status(server: &Server, name: &str, figure: &str) -> Option<i64> {
-    let status = http::get(server.http, "/api/v1/status").unwrap().json();
-    let mut tables = status["storage"]["tables"].as_array().unwrap().iter();
-    tables.find(|table| table["name"] == name).and_then(|table| table[figure].as_i64())
 }
 
 #[test]

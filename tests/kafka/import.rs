@@ -4,7 +4,7 @@
 use crate::support::{
     Server, Settings, ad_hoc, avro,
     cluster::run_cli,
-    import::{self, Source, dead_letters, wait_for, wait_for_offsets, wait_for_state},
+    import::{self, Source, dead_letters, table_status, wait_for, wait_for_offsets, wait_for_state},
     programs, security, wait,
 };
 use rdkafka::{
@@ -293,6 +293,53 @@ fn entries_and_delayed_rules_follow_the_time_of_a_backlog() {
     setup.server.restart();
     setup.deploy(LASTING);
     setup.assert_lasting_actions(5);
+}
+
+#[test]
+fn expired_entries_of_a_backlog_leave_memory() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - 100 * HOUR_MS / 60;
+    setup.send_rounds(start_ms, 0..5, 5, false);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    setup.assert_lasting_actions(5);
+
+    let rows = |table| table_status(&setup.server, table, "rows").unwrap_or(0);
+    wait::until_true(|| rows("TOLLGATE_LEDGERS") == 3).expect("cards 1, 3 and 4 have an entry");
+    assert_eq!(rows("TOLLGATE_ACTIVE_LEDGERS"), 0);
+    assert_eq!(rows("TOLLGATE_LISTS"), 2, "the list has its marker and card 2");
+
+    // The entry of card 2 ends at minute 15, and that of card 7 at minute 75.
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+    for (card, minute) in [(7, 60), (8, 90)] {
+        let at_ms = start_ms + minute * HOUR_MS / 60;
+        setup.send("pays", 0, at_ms, ("", payment(card * 5, card, 2, at_ms)));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 27);
+
+    // The list has its marker, and cards 7 and 8.
+    wait::until_true(|| rows("TOLLGATE_FORMER_ENTRIES") == 3).expect("three cards were listed");
+    assert_eq!(rows("TOLLGATE_LISTS"), 3);
+}
+
+#[test]
+fn backlog_reads_entries_that_have_moved_to_disk() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'\n[snapshot]\ninline_bytes = 0")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.send_rounds(start_ms, 0..1, 4, false);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    wait_for_offsets(&setup.server, "pays", 4);
+    setup.server.post_ok("/api/v1/admin/snapshot", &json!({}));
+    let is_on_disk = || table_status(&setup.server, "TOLLGATE_LEDGERS", "disk_rows") == Some(2);
+    wait::until_true(is_on_disk).expect("the entries of cards 1 and 3 move to disk");
+
+    setup.send_rounds(start_ms, 1..5, 4, false);
+    setup.assert_lasting_actions(4);
 }
 
 #[test]

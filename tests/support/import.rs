@@ -116,3 +116,10 @@ pub(crate) fn dead_letters(server: &Server, name: &str) -> Vec<BTreeMap<String, 
 
     letters
 }
+
+/// Returns a figure of a table's storage status, such as `rows`.
+pub(crate) fn table_status(server: &Server, name: &str, figure: &str) -> Option<i64> {
+    let status = http::get(server.http, "/api/v1/status").unwrap().json();
+    let mut tables = status["storage"]["tables"].as_array().unwrap().iter();
+    tables.find(|table| table["name"] == name).and_then(|table| table[figure].as_i64())
+}

@@ -600,7 +600,7 @@ impl Sandbox {
     }
 
     /// Frees the list and ledger entries that no later decision can read. They are retained for an extra
-    /// week, for which a paused import can hold them on the server.
+    /// week, for which a paused import can hold list entries on the server.
     pub(crate) fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
         const ROWS_MAX: usize = 1000;
 
@@ -642,7 +642,7 @@ impl Sandbox {
                 };
                 let all = ledgers::entries(
                     tx.store(),
-                    tables.table_id(TollgateActiveLedgers::ID),
+                    tables.table_id(TollgateLedgers::ID),
                     entry.ledger(),
                     entry.holder(),
                     ledgers::given_us(&entry),

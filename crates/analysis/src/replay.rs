@@ -265,12 +265,12 @@ impl Sandbox {
                 let mark = self.store.mark();
                 self.restore_rows(policy, decision);
 
-                let as_of_us = decision.extras.backlog_us.unwrap_or(now_us);
-                let stores = Stores::without_transaction(&self.store, &[], as_of_us);
+                let mut stores = Stores::without_transaction(&self.store, &[], now_us);
+                stores.as_of_us = decision.extras.backlog_us.unwrap_or(now_us);
+
                 let mut inputs = StoreInputs::new(sources, stores, event);
                 inputs.hide_later_labels(labels);
-                let mut is_suppressed =
-                    suppression::mute_filter(&policy.event, sources, &self.store, event, as_of_us);
+                let mut is_suppressed = suppression::mute_filter(&policy.event, sources, stores, event);
                 let is_muted = move |rule: &Rule| match demoted {
                     Some(demoted) => demoted.contains(&&*rule.name) || is_suppressed(rule),
                     None => decision.has_muted(&rule.name),

@@ -341,7 +341,7 @@ impl TtlTable {
             is_replicated: catalog.is_replicated(table),
             is_idle: false,
             waits_for_imports: table_of(DecisionTable::Decisions, table).is_some()
-                || matches!(def.name.as_str(), "TOLLGATE_LISTS" | "TOLLGATE_ACTIVE_LEDGERS"),
+                || def.name == "TOLLGATE_LISTS",
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),

@@ -224,7 +224,7 @@ pub enum LedgerKind {
 pub struct Ledger {
     /// The table with all entries, most of which are on disk.
     pub(crate) table: TableId,
-    /// The table with the entries that rules read.
+    /// The table with the entries that have not expired.
     pub(crate) active_table: TableId,
     pub name: String,
     /// `pack.name`, as stored in rows.
@@ -290,6 +290,12 @@ impl SystemTables {
     #[inline]
     pub fn table_id(&self, table: TableId) -> TableId {
         self.builtin[usize::from(table)]
+    }
+
+    /// Returns the catalog IDs of all system tables, as [`Tx::tables`] does.
+    #[inline]
+    pub(crate) fn ids(&self) -> &[TableId] {
+        &self.builtin
     }
 
     #[inline]

@@ -369,7 +369,7 @@ pub(super) fn assess<'p>(
     let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
     inputs.require_indexes(&policy.trigger.routing)?;
 
-    let Stores { home, now_us, as_of_us, .. } = stores;
+    let Stores { home, now_us, .. } = stores;
     if let Some(outcome) = unflagged::outcome_without_match(policy)
         && !policy.logic.program.may_match(event.at_us, &inputs)
     {
@@ -377,7 +377,7 @@ pub(super) fn assess<'p>(
         return Ok(new_decision(policy, event, evaluation, Vec::new(), DecisionExtras::default(), now_us));
     }
 
-    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, as_of_us);
+    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, stores, &event.values);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
     if buffers.observations.exceed_scan_limit() && inputs.request_window_wait() {
@@ -567,8 +567,7 @@ fn evaluate_shadow<'p>(
     at_us: i64,
 ) -> ShadowEvaluation<'p> {
     let inputs = StoreInputs::new(&policy.sources, stores, event);
-    let is_muted =
-        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.as_of_us);
+    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, stores, event);
 
     // Shadow rules must never make the live decision fail.
     let evaluate = |()| {

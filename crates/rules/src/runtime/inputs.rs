@@ -75,6 +75,7 @@ pub struct StoreInputs<'a> {
     all: &'a [&'a Store],
     /// The event's values.
     event: &'a [Value],
+    now_us: i64,
     as_of_us: i64,
     checkpoint: Checkpoint<'a>,
     /// The histories with labels that were not yet known at the event's time. Usually empty.
@@ -87,12 +88,13 @@ pub struct StoreInputs<'a> {
 impl<'a> StoreInputs<'a> {
     #[inline]
     pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
-        let Stores { home, all, as_of_us, checkpoint, window_limit, .. } = stores;
+        let Stores { home, all, now_us, as_of_us, checkpoint, window_limit } = stores;
         let mut inputs = StoreInputs {
             sources,
             home,
             all,
             event,
+            now_us,
             as_of_us,
             checkpoint,
             earlier: Vec::new(),
@@ -484,14 +486,15 @@ impl RuleInputs for StoreInputs<'_> {
         let path = &self.sources.entities[entity];
         let key = &self.event[path.value];
         let is_local = path.is_home || self.all.is_empty();
+        let table = super::ledgers::table_as_of(self.sources.system_tables.ids(), self.as_of_us, self.now_us);
 
         // Skip formatting the key if the ledger table is empty.
-        if is_local && self.home.count(path.ledgers[ledger].active_table) == 0 {
+        if is_local && !self.home.may_have_rows(table) {
             return self.is_known(entity).then_some(0);
         }
 
         with_text_of(key, |holder| {
-            let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.as_of_us);
+            let balance = |store: &&Store| path.ledgers[ledger].balance(store, table, holder, self.as_of_us);
             self.owner(path).iter().map(balance).sum()
         })
     }

@@ -50,6 +50,18 @@ pub(crate) const SHOWN_MAX: usize = 200;
 pub(super) const BY_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
 
+/// The time for which an expired entry remains in the table of active entries. It equals that table's TTL.
+const GRACE_US: i64 = 600_000_000;
+
+/// Returns the table that has the entries that cover `as_of_us`, given the IDs of the system tables. An old
+/// backlog reads the table of all entries, which can move to disk, so it cannot exhaust memory.
+#[inline]
+pub(super) fn table_as_of(tables: &[TableId], as_of_us: i64, now_us: i64) -> TableId {
+    // The margin allows for a clock that is set back.
+    let is_recent = as_of_us > now_us - GRACE_US / 2;
+    tables[usize::from(if is_recent { TollgateActiveLedgers::ID } else { TollgateLedgers::ID })]
+}
+
 message! {
     /// The state of a ledger entry.
     // The discriminant is stored in rows.
@@ -169,7 +181,7 @@ pub fn copy_to_active(tx: &mut Tx<'_>, id: &[u8]) -> Result<(), Abort> {
     let was_active = tx.tollgate_active_ledgers().delete(id)?;
 
     let Some(entry) = tx.read().tollgate_ledgers().get(id) else { return Ok(()) };
-    if was_active || entry.retained_until() > tx.now_us() {
+    if was_active || entry.until() > tx.now_us() - GRACE_US {
         let row = RowRef::from(entry).to_buf();
         tx.store_mut().insert(table, row.as_ref())?;
     }
@@ -241,7 +253,7 @@ pub(crate) fn revoke_all(
     reason: Option<&str>,
     author: Option<&str>,
 ) -> Result<(), Abort> {
-    let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
+    let table = table_as_of(tx.tables(), as_of_us, tx.now_us());
     let unexpired = entries(tx.store(), table, ledger, holder, as_of_us);
     let active = unexpired.filter(|entry| entry.revoked_at().is_none());
     let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
@@ -273,12 +285,13 @@ pub fn set_state(
 }
 
 impl Ledger {
-    pub(crate) fn balance(&self, store: &Store, holder: &str, as_of_us: i64) -> i64 {
-        if !may_have_entries(store, self.active_table, &self.full_name, holder) {
+    /// Returns a holder's points. `table` is the result of [`table_as_of`].
+    pub(crate) fn balance(&self, store: &Store, table: TableId, holder: &str, as_of_us: i64) -> i64 {
+        if !may_have_entries(store, table, &self.full_name, holder) {
             return 0;
         }
 
-        let mut entries = entries(store, self.active_table, &self.full_name, holder, as_of_us);
+        let mut entries = entries(store, table, &self.full_name, holder, as_of_us);
         match self.kind {
             LedgerKind::Tag => entries.any(|entry| is_active(&entry, as_of_us)).into(),
             _ => entries.map(|entry| self.current_points(&entry, as_of_us)).sum::<i64>().min(self.max_points),
@@ -308,8 +321,9 @@ impl Ledger {
         as_of_us: i64,
     ) -> Result<bool, Abort> {
         let store = tx.store();
+        let table = table_as_of(tx.tables(), as_of_us, tx.now_us());
         let expiring_after = |time_us| {
-            entries(store, self.active_table, &self.full_name, new.holder, time_us)
+            entries(store, table, &self.full_name, new.holder, time_us)
                 .filter(|entry| has_started(given_us(entry), as_of_us))
         };
 
@@ -336,12 +350,12 @@ impl Ledger {
                 let points: i64 = lasting.map(|entry| self.current_points(&entry, as_of_us)).sum();
                 self.max_points - points
             }
-            LedgerKind::Reward => self.max_points - self.balance(store, new.holder, as_of_us),
+            LedgerKind::Reward => self.max_points - self.balance(store, table, new.holder, as_of_us),
         };
 
         new.points = if is_farmed { 0 } else { new.points.min(headroom) };
         if let Some(cap) = self.max_points_per_day.filter(|_| new.points > 0) {
-            new.points = new.points.min(self.daily_headroom(store, new.holder, cap, as_of_us));
+            new.points = new.points.min(self.daily_headroom(store, table, new.holder, cap, as_of_us));
         }
 
         // Rules derive an entry's ID from its cause, so an existing ID means that it was already applied.
@@ -354,9 +368,9 @@ impl Ledger {
     }
 
     /// Returns the part of `cap` that a holder has not received in the last 24 hours.
-    fn daily_headroom(&self, store: &Store, holder: &str, cap: i64, as_of_us: i64) -> i64 {
+    fn daily_headroom(&self, store: &Store, table: TableId, holder: &str, cap: i64, as_of_us: i64) -> i64 {
         let since_us = as_of_us - MICROS_PER_DAY;
-        let unexpired = entries(store, self.active_table, &self.full_name, holder, as_of_us);
+        let unexpired = entries(store, table, &self.full_name, holder, as_of_us);
 
         // Expired entries may be on disk, so they are read only if the others leave any headroom.
         let expired = std::iter::once_with(|| {
@@ -397,7 +411,8 @@ impl Ledger {
         let now_us = tx.now_us();
         let latest = self.history(tx.store(), &holder).take(SHOWN_MAX);
         let entries = latest.map(|row| self.describe(&TollgateLedgersRef::from(row.row()), now_us)).collect();
-        HolderStatement { balance: self.balance(tx.store(), &holder, now_us), holder, entries }
+        let balance = self.balance(tx.store(), self.active_table, &holder, now_us);
+        HolderStatement { balance, holder, entries }
     }
 
     fn describe(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> LedgerEntry {

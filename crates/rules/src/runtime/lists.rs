@@ -18,7 +18,10 @@ use serde::{
 use std::{fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
+    builtin::{
+        imports,
+        tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
+    },
     parameter::ValueError,
     procedure::Procedure,
     system_call::{message, system_call},
@@ -30,6 +33,9 @@ use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
 /// The index by list and entry.
 const BY_LIST_AND_ENTRY: usize = 0;
+
+/// The index by list and expiry time.
+const BY_EXPIRY: usize = 1;
 
 /// The maximum number of entries in one change or response.
 pub const ENTRIES_MAX: usize = 10_000;
@@ -72,8 +78,36 @@ pub(crate) fn add_for_decision(
     }
 
     let author = format!("{BY_DECISION}{}", hex(id));
-    partitions.change_lists(|tx| put_entry(tx, TollgateLists { author: Some(&author), ..row }))?;
+    let backlog_us = partitions.backlog_us;
+    partitions.change_lists(|tx| {
+        if let Some(backlog_us) = backlog_us {
+            evict_passed_entries(tx, row.list, backlog_us)?;
+        }
+        put_entry(tx, TollgateLists { author: Some(&author), ..row })
+    })?;
     Ok(true)
+}
+
+/// Deletes a few entries whose expiry time all imports have passed. The table's TTL counts from the commit,
+/// so it would hold all entries of a backlog in memory until the import has caught up.
+fn evict_passed_entries(tx: &mut Tx<'_>, list: &str, backlog_us: i64) -> Result<(), Abort> {
+    /// Covers records that arrive out of order.
+    const MARGIN_US: i64 = 3_600_000_000;
+    /// More than one, so that eviction outpaces the additions.
+    const EVICTED_MAX: usize = 8;
+
+    let Some(import_us) = imports::slowest_clock_us(tx.store()) else { return Ok(()) };
+    let cutoff_us = import_us.min(backlog_us) - MARGIN_US;
+
+    let table = tx.tables()[usize::from(TollgateLists::ID)];
+    let oldest = IndexKey::new(list).rows(tx.store(), table, BY_EXPIRY, 0).map(TollgateListsRef::from);
+    let passed =
+        oldest.take(EVICTED_MAX).take_while(|row| row.until().is_some_and(|until| until < cutoff_us));
+    for entry in Vec::from_iter(passed.map(|row| row.entry().to_string())) {
+        tx.tollgate_lists().delete(list, &entry)?;
+    }
+
+    Ok(())
 }
 
 /// Adds or replaces an entry. One that expires is archived in advance, so that its expiry takes no work.

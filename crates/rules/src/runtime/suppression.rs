@@ -2,6 +2,7 @@
 //! succeeds. Each policy stores them in a ledger of its first entity.
 
 use super::{
+    inputs::Stores,
     ledgers::{self, NewEntry},
     ownership::{Purpose, check_holder},
     system_tables::random_id,
@@ -225,14 +226,13 @@ pub(crate) fn suppress(
 pub fn mute_filter(
     event_table: &EventTable,
     sources: &DataSources,
-    home: &Store,
+    stores: Stores<'_>,
     event: &[Value],
-    as_of_us: i64,
 ) -> impl FnMut(&Rule) -> bool {
     let mut entries = None;
     move |rule| {
         let entries =
-            entries.get_or_insert_with(|| suppressions_of(sources, home, &event[event_table.home], as_of_us));
+            entries.get_or_insert_with(|| suppressions_of(sources, stores, &event[event_table.home]));
         rule.is_demoted() || !entries.is_empty() && suppresses(entries, rule)
     }
 }
@@ -241,12 +241,12 @@ pub fn mute_filter(
 #[inline(never)]
 fn suppressions_of<'s>(
     sources: &DataSources,
-    home: &'s Store,
+    stores: Stores<'s>,
     holder: &Value,
-    as_of_us: i64,
 ) -> Vec<TollgateLedgersRef<'s>> {
-    let table = sources.system_tables.table_id(TollgateActiveLedgers::ID);
-    if home.count(table) == 0 {
+    let Stores { home, now_us, as_of_us, .. } = stores;
+    let table = ledgers::table_as_of(sources.system_tables.ids(), as_of_us, now_us);
+    if !home.may_have_rows(table) {
         return Vec::new();
     }
 

@@ -122,6 +122,7 @@ CREATE TABLE TOLLGATE_LISTS (
   PRIMARY KEY (LIST, ENTRY)
 ) USING TTL 1 SECONDS ON COLUMN RETAINED_UNTIL;
 CREATE INDEX TOLLGATE_LISTS_IN_ORDER ON TOLLGATE_LISTS (LIST, ENTRY);
+CREATE INDEX TOLLGATE_LISTS_BY_EXPIRY ON TOLLGATE_LISTS (LIST, UNTIL);
 
 -- Deployed rule sets, with the table definitions they were written for. Stored in partition 0.
 CREATE TABLE TOLLGATE_RULESETS (
@@ -471,8 +472,8 @@ CREATE TABLE TOLLGATE_DELIVERIES (
 );
 CREATE INDEX TOLLGATE_DELIVERIES_IN_ORDER ON TOLLGATE_DELIVERIES (WEBHOOK, STATE, DUE);
 
--- Copies of the rows of TOLLGATE_LEDGERS that have not expired. Rules read only these, which stay
--- in memory. The columns of both tables must be identical.
+-- Copies of the rows of TOLLGATE_LEDGERS that have not expired. They stay in memory, and rules read only
+-- these, except in an import backlog. The columns of both tables must be identical.
 CREATE TABLE TOLLGATE_ACTIVE_LEDGERS (
   ID             VARBINARY(16)       NOT NULL,
   LEDGER         VARCHAR(512 BYTES)  NOT NULL,
@@ -492,7 +493,7 @@ CREATE TABLE TOLLGATE_ACTIVE_LEDGERS (
   REVOKED_AT     TIMESTAMP,
   RETAINED_UNTIL TIMESTAMP           NOT NULL,
   PRIMARY KEY (ID)
-) USING TTL 1 SECONDS ON COLUMN RETAINED_UNTIL;
+) USING TTL 10 MINUTES ON COLUMN UNTIL;
 CREATE INDEX TOLLGATE_ACTIVE_LEDGERS_OF_HOLDER ON TOLLGATE_ACTIVE_LEDGERS (LEDGER, HOLDER, UNTIL);
 
 -- The decision tables whose base times this partition is recomputing, after a TTL moved to another column.
