@@ -376,4 +376,11 @@ fn data_and_log_larger_than_the_memory_limit_are_served() {
     let reply = server.http_sql("CREATE UNIQUE INDEX one_note ON notes (id)");
     assert!(reply.body.contains("back into memory"), "{}", reply.body);
     assert!(!server.log().contains("writes are rejected"));
+    assert!(!server.log().contains("raise limits.memory_bytes"));
+}
+
+#[test]
+fn memory_limit_near_the_size_of_an_empty_server_is_reported() {
+    let server = Server::with(&Settings { sections: "[limits]\nmemory_bytes = '100MiB'\n", ..settings() });
+    server.wait_for_log("raise limits.memory_bytes to at least 128 MiB");
 }

@@ -299,9 +299,21 @@ impl Node {
 
 /// Sets the open file limit, the umask and the use of huge pages.
 fn configure_process(config: &Config) {
+    const MEMORY_LIMIT_BYTES_MIN: u64 = 128 << 20;
+
     open_files::raise_for_connections(config.limits.connections, config.extra_files_per_port());
     open_files::restrict_umask();
-    allocator::adapt_to_limit(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
+
+    let limit_bytes = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
+    allocator::adapt_to_limit(limit_bytes);
+    if limit_bytes < MEMORY_LIMIT_BYTES_MIN {
+        tracing::warn!(
+            "the memory limit is {} MiB, and the server needs about 60 MiB without any data, so it may reject \
+             all writes; raise limits.memory_bytes to at least {} MiB",
+            limit_bytes >> 20,
+            MEMORY_LIMIT_BYTES_MIN >> 20
+        );
+    }
 }
 
 /// Checks that this build has the Cargo features that the configuration requires.
