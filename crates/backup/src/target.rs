@@ -112,7 +112,10 @@ impl Directory {
         let lock = match RealDisk::lock(path) {
             Ok(lock) => lock,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                bail!("{shown} is locked by a node or another `tollgate backup`; wait for it to finish")
+                bail!(
+                    "{shown} is locked by a node or another `tollgate backup`; wait for it to finish, or kill \
+                     it if it has stopped responding"
+                )
             }
             Err(error) => return Err(error).with_context(|| format!("cannot lock {shown}")),
         };
