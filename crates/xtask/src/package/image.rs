@@ -13,7 +13,9 @@ use std::{
 
 /// The server's user ID. It must match `packaging/image` and the Helm chart.
 const USER: u32 = 65532;
-const VOLUME: &str = "var/lib/tollgate";
+
+/// The directories that the server's user owns: the data volume, and the scratch space of offline backtests.
+const WRITABLE: [&str; 2] = ["var/lib/tollgate", "tmp"];
 
 /// The files in `packaging/image` and their destinations in the image.
 const FILES: [(&str, &str); 5] = [
@@ -33,9 +35,13 @@ pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     let layer = release.staging.join("layer.tar");
     let mut tar = release.tar(0);
     run_checked(tar.arg("--create").arg("--file").arg(&layer).args(top_entries(&tree)?).current_dir(&tree))?;
-    // Container engines copy this directory's owner to a new volume.
-    fs::create_dir_all(tree.join(VOLUME))?;
-    run_checked(release.tar(USER).arg("--append").arg("--file").arg(&layer).arg(VOLUME).current_dir(&tree))?;
+
+    // Container engines copy a directory's owner to a new volume.
+    for directory in WRITABLE {
+        fs::create_dir_all(tree.join(directory))?;
+    }
+    let mut tar = release.tar(USER);
+    run_checked(tar.arg("--append").arg("--file").arg(&layer).args(WRITABLE).current_dir(&tree))?;
 
     let config = release.template("image/config.json", &[("LAYER", &sha256(&layer)?)])?;
     let config = Blob::from_text(&layout, "config.v1+json", &config)?;
