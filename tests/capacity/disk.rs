@@ -333,14 +333,19 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
             data_files(server).iter().map(|path| path.file_name().unwrap().to_owned()).collect()
         };
         let existing = if round == 0 { BTreeSet::new() } else { names(&cluster.nodes[follower]) };
-        let offered = names(&cluster.nodes[leader]);
-        let reused = offered.intersection(&existing).count();
-        assert_eq!(reused > 0, round > 0);
-
-        // The manifest of the older snapshot is not needed.
-        let fetched = offered.len() - reused - 1;
         cluster.nodes[follower].spawn();
-        cluster.nodes[follower].wait_for_log(&format!("fetched={fetched} reused={reused}"));
+
+        // The leader may take another snapshot for a member that joins.
+        wait::until_true(|| {
+            let offered = names(&cluster.nodes[leader]);
+            let reused = offered.intersection(&existing).count();
+            assert_eq!(reused > 0, round > 0);
+
+            // The manifest of the older snapshot is not needed.
+            let fetched = offered.len() - reused - 1;
+            cluster.nodes[follower].log().contains(&format!("fetched={fetched} reused={reused}"))
+        })
+        .expect("the follower fetches only the files that it lacks");
         cluster.leader();
     }
 
