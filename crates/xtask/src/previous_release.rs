@@ -60,6 +60,7 @@ mod tests {
         printf 'version = 4\n\n[[package]]\nname = "tollgate"\nversion = "0.0.0"\n' > Cargo.lock"#;
 
     #[test]
+    #[ignore = "requires Git"]
     fn builds_the_newest_earlier_release() {
         let root = std::env::temp_dir().join(format!("tollgate-releases-{}", std::process::id()));
         let workspace = Workspace { target: root.join("target"), root };
