@@ -10,10 +10,10 @@ use std::{collections::BTreeMap, ops::Bound::Unbounded, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     ddl, record,
-    row::RowBuf,
+    row::{ROW_BYTES_MAX, RowBuf},
     value::{Value, convert},
 };
-use tollgate_storage::{Preparation, Store, dynamic};
+use tollgate_storage::{CatalogChangeError, Preparation, Store, WriteError, dynamic, typed};
 
 /// The timestamp of every transaction.
 const NOW_US: i64 = 1_700_000_000_000_000;
@@ -390,8 +390,6 @@ fn rejects_partition_key_type_that_hashes_differently() {
 /// Code compiled before a column was added keeps working and leaves that column intact.
 #[test]
 fn typed_writes_preserve_added_columns() {
-    use tollgate_storage::typed;
-
     let before =
         ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), PRIMARY KEY (k))").expect("valid DDL");
     let mut after = before.clone();
@@ -429,4 +427,113 @@ fn typed_writes_preserve_added_columns() {
 
     typed::update_fixed(&mut store, 0, id, &compiled_row(1, "").fixed).expect("the update succeeds");
     assert_eq!(only_row(&store), expected("eins", 5, added_text));
+}
+
+/// Returns the catalog of `text`, and the catalog after `statement`.
+fn catalogs(text: &str, statement: &str) -> [Arc<Catalog>; 2] {
+    let before = ddl::parse(text).expect("valid DDL");
+    let mut after = before.clone();
+    ddl::change(&mut after, statement).expect("valid DDL");
+
+    [before, after].map(Arc::new)
+}
+
+#[test]
+fn typed_append_fills_added_columns() {
+    let [before, after] = catalogs(
+        "CREATE STREAM s (k INTEGER NOT NULL)",
+        "ALTER STREAM s ADD COLUMN n BIGINT; ALTER STREAM s ADD COLUMN x VARCHAR(9)",
+    );
+    let mut store = Store::new(after.clone());
+    let row = image(before.table(0), &Row::from([("K".into(), Value::Integer(1))]));
+
+    assert_eq!(typed::append(&mut store, 0, row.as_ref(), NOW_US), Ok(0));
+
+    let (_, timestamp_us, row) = store.stream_read(0, 0, 1).next().expect("one row");
+    assert_eq!(timestamp_us, NOW_US);
+    assert_eq!(record::decode_row(after.table(0), row.row()), [Value::Integer(1), Value::Null, Value::Null]);
+}
+
+#[test]
+fn typed_delete_ignores_added_columns_and_removes_last_match() {
+    let [before, after] = catalogs(
+        "CREATE TABLE t (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, s VARCHAR(9));
+         PARTITION TABLE t ON COLUMN k; CREATE INDEX clustering ON t (k, at)",
+        "ALTER TABLE t ADD COLUMN n INTEGER; ALTER TABLE t ADD COLUMN x VARCHAR(9)",
+    );
+    let values = |text: &str, number| {
+        [Value::Integer(1), Value::Timestamp(7), text.into(), Value::Integer(number), "x".into()]
+    };
+    let delete = |store: &mut Store, text: &str| {
+        let mut row = RowBuf::default();
+        record::encode_row(before.table(0), &values(text, 0)[..3], 0, &mut row.fixed, &mut row.tail).unwrap();
+        typed::delete_equal(store, 0, row.as_ref())
+    };
+
+    for disk_rows in 0..=3 {
+        let mut store = Store::new(after.clone());
+        for (number, text) in (1..).zip(["a", "a", "ab"]) {
+            dynamic::insert(&mut store, 0, &values(text, number), 0).unwrap();
+            if number == disk_rows {
+                Flusher::new(0).evict(&mut store);
+            }
+        }
+
+        assert_eq!(delete(&mut store, ""), Ok(false));
+        assert_eq!(delete(&mut store, "a"), Ok(true));
+
+        let rows = Vec::from_iter(store.history(0, 1).map(|row| record::decode_row(after.table(0), row)));
+        assert_eq!(rows, [values("ab", 3), values("a", 1)], "{disk_rows} rows on disk");
+    }
+}
+
+#[test]
+fn rejects_new_partitioning_column_unless_table_is_empty() {
+    let with = |partitioning: &str| {
+        let text = format!("CREATE TABLE t (k INTEGER NOT NULL, n INTEGER NOT NULL); {partitioning}");
+        Arc::new(ddl::parse(&text).expect("valid DDL"))
+    };
+    let by_k = with("PARTITION TABLE t ON COLUMN k");
+    let by_n = with("PARTITION TABLE t ON COLUMN n");
+    let replicated = with("");
+
+    for (before, after) in [(&by_k, &by_n), (&by_k, &replicated), (&replicated, &by_k)] {
+        let mut store = Store::new(before.clone());
+        let empty = store.mark();
+        dynamic::insert(&mut store, 0, &[Value::Integer(1), Value::Integer(2)], 0).expect("a new row");
+        let state = (store.state_digest(), store.mark());
+
+        assert_eq!(store.change_catalog(after, 0), Err(CatalogChangeError::Partitioning { table: 0 }));
+        assert_eq!((store.state_digest(), store.mark()), state);
+        assert_eq!(store.catalog(), before);
+
+        store.rollback_to(empty);
+        assert_eq!(store.change_catalog(after, 0), Ok(()));
+    }
+}
+
+#[test]
+fn rejects_new_column_that_makes_a_row_too_long() {
+    let [before, after] = catalogs(
+        "CREATE TABLE t (k INTEGER NOT NULL PRIMARY KEY, a VARBINARY(1048576), b VARBINARY(1048576))",
+        "ALTER TABLE t ADD COLUMN c TINYINT",
+    );
+    let too_long = Err(WriteError::RowTooLong { table: 0 }.into());
+
+    for is_on_disk in [false, true] {
+        for (spare_bytes, expected) in [(0, too_long), (1, Ok(()))] {
+            let mut store = Store::new(before.clone());
+            let first = vec![0; ROW_BYTES_MAX / 2];
+            let second = vec![0; ROW_BYTES_MAX / 2 - size_of::<i32>() - spare_bytes];
+            let row = [Value::Integer(1), Value::Varbinary(first), Value::Varbinary(second)];
+            dynamic::insert(&mut store, 0, &row, 0).expect("the row fits");
+            if is_on_disk {
+                Flusher::new(0).evict(&mut store);
+            }
+
+            let state = (store.state_digest(), store.mark());
+            assert_eq!(store.change_catalog(&after, 0), expected, "on disk: {is_on_disk}");
+            assert_eq!((store.state_digest(), store.mark()) == state, expected.is_err());
+        }
+    }
 }
