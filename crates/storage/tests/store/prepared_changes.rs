@@ -321,6 +321,7 @@ fn incompatible_row_fails_catch_up_or_transaction() {
     let cases = [
         ("ALTER TABLE t ALTER COLUMN n SMALLINT", 1 << 40, value),
         ("CREATE UNIQUE INDEX u ON t (n)", 2, duplicate.into()),
+        ("CREATE VIEW v AS SELECT SUM(n) FROM t", i64::MAX, WriteError::SumOverflow { view: 1 }.into()),
     ];
 
     for (statement, number, error) in cases {
@@ -344,6 +345,56 @@ fn incompatible_row_fails_catch_up_or_transaction() {
             }
         }
     }
+}
+
+#[test]
+fn incompatible_tracked_row_fails_copy_and_transaction() {
+    let (mut store, after, mut preparation) = small("ALTER TABLE t ALTER COLUMN n SMALLINT");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
+    assert!(preparation.start_tracking(&mut store));
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
+
+    insert(&mut store, 3, 1 << 40);
+    let state = (store.state_digest(), store.mark());
+    let error = CatalogChangeError::Value { table: 0, column: 1 };
+
+    assert_eq!(preparation.copy_written(&mut store, RowCounts::ALL), Err(error));
+    assert_eq!(store.change_catalog_prepared(&after, NOW_US, &mut preparation), Err(error));
+    assert_eq!((store.state_digest(), store.mark()), state);
+}
+
+#[test]
+fn preparation_ignores_a_catalog_change_that_is_rolled_back() {
+    let (mut store, after, mut preparation) = small("ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 7");
+    let mark = store.mark();
+    let other = changed(store.catalog(), "ALTER TABLE t DROP COLUMN n");
+    store.change_catalog(&other, NOW_US).expect("all rows convert");
+
+    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(0));
+    assert!(!preparation.start_tracking(&mut store));
+
+    store.rollback_to(mark);
+    let mut expected = copy(&store);
+    expected.change_catalog(&after, NOW_US).expect("all rows convert");
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
+    assert_eq!(store.state_digest(), expected.state_digest());
+}
+
+#[test]
+fn update_during_preparation_moves_the_index_entry() {
+    use std::ops::Bound::Unbounded;
+
+    let (mut store, after, mut preparation) =
+        small("ALTER TABLE t ADD COLUMN c BIGINT; CREATE INDEX by_n ON t (n)");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
+
+    let values = [Value::Integer(1), Value::BigInt(3)];
+    assert_eq!(dynamic::update(&mut store, 0, &values[..1], &values, NOW_US), Ok(true));
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
+
+    let rows = store.index_range(0, 0, Unbounded, Unbounded);
+    let keys = Vec::from_iter(rows.map(|row| record::column_value(after.table(0), row, 0)));
+    assert_eq!(keys, [2, 1].map(Value::Integer));
 }
 
 /// Two rows swap unique values, and a sum would overflow if only one of two updates were applied.
