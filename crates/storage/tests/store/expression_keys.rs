@@ -10,7 +10,7 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::{
-    Store,
+    Store, UniqueKey, WriteError,
     dynamic::{self, RowChange},
     key,
 };
@@ -112,5 +112,57 @@ fn unique_expression_index_matches_brute_force() {
 
         let message = store.change_catalog(&indexed, 0).unwrap_err().message(&indexed);
         assert!(message.contains("ONCE"), "{message}");
+    }
+}
+
+/// Inserts pairs of values into a table with a partial unique index on both, and checks which are accepted.
+fn check_pairs(column_type: &str, nulls: &str, pairs: &[([Value; 2], bool)]) {
+    let text = format!(
+        "CREATE TABLE t (a {column_type}, b {column_type}, state TINYINT);
+         CREATE UNIQUE INDEX once ON t (a, b) {nulls} WHERE state > 0"
+    );
+    let mut store = Store::new(Arc::new(ddl::parse(&text).unwrap()));
+    let duplicate = WriteError::Duplicate { table: 0, key: UniqueKey::Expressions(0) };
+
+    for ([first, second], is_accepted) in pairs {
+        let result = dynamic::insert(&mut store, 0, &[first, second, &Value::TinyInt(1)], 0);
+        let expected = if *is_accepted { Ok(()) } else { Err(duplicate.into()) };
+        assert_eq!(result, expected, "{column_type} {nulls}: {first:?}, {second:?}");
+    }
+
+    assert_eq!(store.count(0), pairs.iter().filter(|(_, is_accepted)| *is_accepted).count() as u64);
+}
+
+#[test]
+fn unique_expression_keys_compare_binary_decimal_and_float_values() {
+    let binary = |pair: [&[u8]; 2]| pair.map(|bytes| Value::Varbinary(bytes.to_vec()));
+    let pairs = [
+        (binary([&[1], &[1, 2]]), true),
+        (binary([&[1, 1], &[2]]), true),
+        (binary([&[1], &[1, 2, 0]]), true),
+        (binary([&[1], &[1, 2]]), false),
+    ];
+    check_pairs("VARBINARY(4)", "", &pairs);
+
+    let decimal = |text: &str| [text, "0"].map(|text| Value::Decimal(text.parse().unwrap()));
+    let pairs = [("1.5", true), ("-1.5", true), ("1.500000000001", true), ("1.50", false)];
+    check_pairs("DECIMAL", "", &pairs.map(|(text, is_accepted)| (decimal(text), is_accepted)));
+
+    let float = |number| [number, 0.0].map(Value::Float);
+    let pairs = [(0.0, true), (0.25, true), (-0.25, true), (0.25, false), (-0.0, false)];
+    check_pairs("FLOAT", "", &pairs.map(|(number, is_accepted)| (float(number), is_accepted)));
+}
+
+#[test]
+fn unique_expression_keys_with_null_conflict_unless_nulls_are_distinct() {
+    for (nulls, are_distinct) in [("NULLS DISTINCT", true), ("NULLS NOT DISTINCT", false)] {
+        let pairs = [
+            ([Value::Null, Value::Integer(1)], true),
+            ([Value::Integer(1), Value::Null], true),
+            ([Value::Integer(1), Value::Null], are_distinct),
+            ([Value::Integer(1), Value::Integer(1)], true),
+            ([Value::Integer(1), Value::Integer(1)], false),
+        ];
+        check_pairs("INTEGER", nulls, &pairs);
     }
 }

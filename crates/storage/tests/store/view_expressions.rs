@@ -70,3 +70,32 @@ fn views_over_streams_and_tables_agree() {
         }
     }
 }
+
+#[test]
+fn view_filters_compare_columns_with_literals_and_null() {
+    let decimal = |text: &str| Value::Decimal(text.parse().unwrap());
+    let cases = [
+        ("SMALLINT", "2", [-300, 2, 256].map(Value::SmallInt)),
+        ("DECIMAL", "1.5", ["-2.5", "1.5", "1.500000000001"].map(decimal)),
+        ("VARBINARY(4)", "x'0100'", [vec![1], vec![1, 0], vec![1, 0, 0]].map(Value::Varbinary)),
+    ];
+
+    for (column_type, literal, [less, equal, greater]) in cases {
+        for (filter, matching) in [
+            (format!("< {literal}"), 0),
+            (format!("= {literal}"), 1),
+            (format!("> {literal}"), 2),
+            ("IS NULL".to_owned(), 3),
+        ] {
+            let schema = format!(
+                "CREATE TABLE t (k INTEGER, c {column_type});
+                 CREATE VIEW v AS SELECT k, COUNT(*) FROM t WHERE c {filter} GROUP BY k"
+            );
+            let values = (0..).zip([&less, &equal, &greater, &Value::Null]);
+            let rows = Vec::from_iter(values.map(|(key, value)| [Value::Integer(key), value.clone()]));
+
+            let groups = rows_after(&schema, &Vec::from_iter(rows.iter().map(|row| &row[..])));
+            assert_eq!(groups, [[Value::Integer(matching), Value::BigInt(1)]], "{schema}");
+        }
+    }
+}
