@@ -2,8 +2,18 @@
 
 use crate::generate;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use tollgate_schema::catalog::TableId;
-use tollgate_storage::{LoadError, Store};
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ddl,
+    value::Value,
+};
+use tollgate_storage::{LoadError, Store, dynamic};
+
+// Section kinds of the snapshot format.
+pub(crate) const STREAM: u32 = 3;
+const VIEW_ROWS: u32 = 4;
+const VIEW_VALUES: u32 = 5;
 
 /// Returns a store with a few rows in each table, and the effects that produced it.
 fn filled(random: &mut SmallRng) -> (Store, Vec<u8>) {
@@ -88,7 +98,7 @@ fn corrupt_effects_do_not_panic() {
     assert!(failed > 1000 && applied > 100, "{failed} failed, {applied} applied");
 }
 
-fn write(store: &Store) -> Vec<(u32, Vec<u8>)> {
+pub(crate) fn write(store: &Store) -> Vec<(u32, Vec<u8>)> {
     let mut sections = Vec::new();
     let result: Result<(), ()> = store.freeze().write(&mut |kind, bytes| {
         sections.push((kind, bytes.to_vec()));
@@ -150,4 +160,37 @@ fn truncated_snapshot_is_incomplete() {
 
     let none: [(u32, &[u8]); 0] = [];
     assert!(matches!(Store::load(full.catalog().clone(), none), Err(LoadError::Incomplete(_))));
+}
+
+/// Returns the sections of a table with two equal rows, and its catalog with `statement` appended.
+fn equal_rows(statement: &str) -> (Vec<(u32, Vec<u8>)>, Arc<Catalog>) {
+    let text = "CREATE TABLE t (n INTEGER); CREATE VIEW v AS SELECT n, MAX(n) FROM t GROUP BY n;";
+    let mut store = Store::new(Arc::new(ddl::parse(text).unwrap()));
+    for _ in 0..2 {
+        dynamic::insert(&mut store, 0, &[Value::Integer(1)], 0).unwrap();
+    }
+
+    (write(&store), Arc::new(ddl::parse(&format!("{text}{statement}")).unwrap()))
+}
+
+#[test]
+fn load_rejects_duplicate_unique_key() {
+    let (sections, catalog) = equal_rows("CREATE INDEX i ON t (n)");
+    assert_eq!(Store::load(catalog, sections).unwrap().count(0), 2);
+
+    let (sections, catalog) = equal_rows("CREATE UNIQUE INDEX i ON t (n)");
+    let expected = LoadError::Incomplete("duplicate unique key in table 0".into());
+    assert_eq!(Store::load(catalog, sections).err(), Some(expected));
+}
+
+#[test]
+fn load_rejects_data_for_a_view_that_is_rebuilt() {
+    for kind in [VIEW_ROWS, VIEW_VALUES] {
+        let (mut sections, catalog) = equal_rows("");
+        let section = sections.len() - 1;
+        sections.insert(section, (kind, TableId::to_le_bytes(1).to_vec()));
+
+        let reason = "unexpected data for view 1, which is rebuilt from its source".into();
+        assert_eq!(Store::load(catalog, sections).err(), Some(LoadError::Section { section, kind, reason }));
+    }
 }

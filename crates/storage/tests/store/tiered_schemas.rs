@@ -1,7 +1,7 @@
 //! Tests for the cost of unique indexes, stored views and schema changes on tables with disk rows.
 //! `random_work` and `prepared_changes` check their results.
 
-use crate::flusher::Flusher;
+use crate::flusher::{Flusher, sections};
 use std::sync::Arc;
 use tollgate_schema::{catalog::Catalog, ddl, record, row::RowBuf, value::Value};
 use tollgate_storage::{CatalogChangeError, Store, UniqueKey, WriteError, tier::ScanReason};
@@ -118,5 +118,34 @@ fn new_unique_index_finds_a_duplicate_in_the_other_tier() {
         store.change_catalog(&changed(&store, "ALTER TABLE pays DROP CONSTRAINT once"), 0).unwrap();
         pay(&mut store, at, 5).unwrap();
         assert_eq!(store.change_catalog(&constrained, 0), Err(CatalogChangeError::Write(DUPLICATE)));
+    }
+}
+
+#[test]
+fn load_rejects_a_new_view_over_disk_rows() {
+    let (store, mut flusher) = spilled_store("");
+    let snapshot = store.freeze();
+    let flush = flusher.flush(&snapshot).unwrap();
+    let load = |statement| {
+        let disk = Some((flush.trees(), flusher.cache.clone()));
+        Store::load_tiered(changed(&store, statement), sections(&snapshot, &flush), disk)
+    };
+
+    let error = load("CREATE VIEW ids AS SELECT id, COUNT(*) FROM pays GROUP BY id").err().unwrap();
+    assert!(error.to_string().ends_with("a view over a table with disk rows is missing"), "{error}");
+
+    let loaded = load("CREATE TABLE t (n BIGINT); CREATE VIEW v AS SELECT n, COUNT(*) FROM t GROUP BY n");
+    assert_eq!(loaded.unwrap().count(0), ROWS as u64);
+}
+
+#[test]
+fn scan_reasons_describe_the_change() {
+    for (reason, expected) in [
+        (ScanReason::Check, "validating the constraints of PAYS"),
+        (ScanReason::View, "building a materialized view over PAYS"),
+        (ScanReason::UniqueIndex, "building a unique index on PAYS"),
+        (ScanReason::Rewrite, "changing the key, a column type or the TTL column of PAYS"),
+    ] {
+        assert_eq!(format!("{reason} PAYS"), expected);
     }
 }

@@ -124,6 +124,34 @@ fn every_migration_charges_its_rows_to_the_meter() {
     }
 }
 
+#[test]
+fn check_evaluation_errors_name_the_constraint_and_the_problem() {
+    let catalog = ddl::parse("CREATE TABLE t (n TINYINT, CONSTRAINT ratio CHECK (1 / n > 0))").unwrap();
+
+    for (failure, problem) in [
+        (CheckFailure::DivisionByZero, "division by zero"),
+        (CheckFailure::Value, "a value is invalid or out of range"),
+        (CheckFailure::Limit, "it needs too much time or memory"),
+    ] {
+        let message = WriteError::Check { table: 0, check: 0, failure }.message(&catalog);
+        assert_eq!(message, format!("cannot evaluate check constraint \"ratio\" for a row of T: {problem}"));
+    }
+}
+
+#[test]
+fn write_errors_name_the_table_and_the_remedy() {
+    let catalog = catalog("");
+
+    assert_eq!(
+        WriteError::NotAUuid { table: 0, column: 1 }.message(&catalog),
+        "T.N requires a lowercase UUID with hyphens"
+    );
+    assert_eq!(
+        WriteError::Full { table: 1 }.message(&catalog),
+        "S has run out of row addresses in this partition: delete rows, or use more partitions"
+    );
+}
+
 fn changed(store: &Store, statement: &str) -> Arc<Catalog> {
     let mut catalog = (**store.catalog()).clone();
     ddl::change(&mut catalog, statement).unwrap();
