@@ -21,6 +21,7 @@ mod replicated;
 mod tiered;
 mod tiered_schemas;
 mod tiered_streams;
+mod totals;
 
 mod validation;
 mod view_expressions;

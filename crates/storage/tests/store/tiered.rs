@@ -14,7 +14,7 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::{
-    Measure, RowCow, Store, Summands, Timeline, dynamic,
+    Measure, RowCow, Store, Summands, Summary, Timeline, dynamic,
     tier::{Direction, DiskError, MemoryDisk, ReadLimit, SegmentCache},
 };
 
@@ -68,10 +68,14 @@ impl Summands for SumOfN {
     }
 }
 
+/// Returns a measure with two edges that sums the second 8-byte column.
+pub(crate) fn sum_of_n() -> Measure {
+    Measure { signature: 1, width: 1, edges: 2, summands: Arc::new(SumOfN) }
+}
+
 fn total(store: &Store, index: Option<usize>, key: &str, edges_us: [i64; 2]) -> i128 {
-    let measure = Measure { signature: 1, width: 1, edges: 2, summands: Arc::new(SumOfN) };
     let totals = Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }
-        .totals(&measure, &edges_us, usize::MAX)
+        .totals(&sum_of_n(), &edges_us, usize::MAX)
         .unwrap();
     totals[1] - totals[0]
 }
@@ -341,6 +345,22 @@ fn new_ttl_applies_before_the_next_flush() {
 }
 
 #[test]
+fn digest_omits_the_expired_rows_of_a_split_bucket() {
+    let (mut store, _) = spilled_events(1);
+
+    // A histogram bucket covers several of the 2,000 timestamps, so these cutoffs fall inside one.
+    for cutoff in [1001, 1003, 1999] {
+        let mut expected = new_store();
+        for at in cutoff..2000 {
+            insert(&mut expected, EVENTS, "0", at);
+        }
+
+        assert!(store.expire(EVENTS, cutoff, 10).is_complete);
+        assert_eq!(store.freeze().table_digest(EVENTS), expected.freeze().table_digest(EVENTS), "{cutoff}");
+    }
+}
+
+#[test]
 fn cache_is_bounded_and_survives_flushes() {
     let mut store = new_store();
     let mut flusher = Flusher::new(0);
@@ -437,6 +457,53 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
     flusher.disk.fail_reads(false);
     assert_eq!((store.state_digest(), store.mark()), before);
     assert_eq!(total(&store, None, "a", [0, 9]), 1);
+}
+
+#[test]
+fn failed_disk_read_discards_cached_totals() {
+    let (mut store, flusher) = spilled_events(1);
+    let has_totals = |store: &Store| {
+        Timeline { stores: &[store], table: EVENTS, index: None, key: &"0".into() }.has_totals(&sum_of_n())
+    };
+    assert_eq!(total(&store, None, "0", [999, 1999]), 1000);
+    assert!(has_totals(&store));
+
+    store.release_pins();
+    flusher.cache.set_capacity(0);
+    flusher.disk.fail_reads(true);
+    assert!(DiskError::catch(|| total(&store, None, "0", [99, 1999])).is_err());
+    assert!(!has_totals(&store), "the interrupted read may have left the totals inconsistent");
+
+    flusher.disk.fail_reads(false);
+    assert_eq!(total(&store, None, "0", [99, 1999]), 1900);
+    assert!(has_totals(&store));
+}
+
+#[derive(Debug, Default)]
+struct SumOfTimes(i64);
+
+impl Summary for SumOfTimes {
+    fn change(&mut self, row: RowRef<'_>, sign: i64) {
+        self.0 += sign * row.integer(0, 8);
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+}
+
+#[test]
+fn summary_is_rebuilt_without_backoff_after_a_failed_disk_read() {
+    let (store, flusher) = spilled_events(1);
+    let timeline = Timeline { stores: &[&store], table: EVENTS, index: None, key: &"0".into() };
+    let summarize =
+        || timeline.summarize(1, (999, 1999), usize::MAX, SumOfTimes::default, |sum, rows| (sum.0, rows));
+
+    flusher.disk.fail_reads(true);
+    assert!(DiskError::catch(summarize).is_err());
+
+    flusher.disk.fail_reads(false);
+    assert_eq!(summarize(), Ok(((1000..2000).sum(), 1000)));
 }
 
 #[test]
