@@ -25,3 +25,4 @@ mod totals;
 
 mod validation;
 mod view_expressions;
+mod view_rollback;
