@@ -6,6 +6,7 @@ mod any_schema;
 mod catalog_changes;
 mod compare;
 mod corrupt_input;
+mod effects;
 mod equal_times;
 mod expiry;
 mod expression_keys;
