@@ -30,3 +30,6 @@ pub mod replies;
 pub mod round;
 pub mod running;
 pub mod submission;
+
+#[cfg(test)]
+mod tests;
