@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tollgate_cluster::{
     consensus::{
         Actions, Consensus, Digest, Frame, GROUP, Ineligibility, InvalidReplica, MemberConfig,
-        MembershipError, Now, ReplicatedLog, Role, TICK_MS,
+        MembershipError, Now, ReplicatedLog, Role, TICK_MS, check_removal,
     },
     faulty_disk::FaultyDisk,
     log::{self, LogBatch, LogConfig},
@@ -291,6 +291,26 @@ fn duplicate_name_and_unsafe_removals_are_rejected() {
     nodes.0[2].is_isolated = false;
     nodes.run(2 * SECOND);
     assert_eq!((nodes.roles(2)[0], nodes.leader()), (Role::Outsider, Some(0)));
+}
+
+#[test]
+fn follower_cannot_remove_a_member() {
+    let mut nodes = Nodes::three();
+    assert_eq!(nodes.0[1].consensus.remove(3), Err(MembershipError::NotLeader));
+
+    nodes.run(SECOND);
+    assert_eq!(nodes.0[0].consensus.members_at(u64::MAX).voters, [1, 2, 3]);
+}
+
+#[test]
+fn last_voter_cannot_be_removed() {
+    let mut nodes = Nodes(Vec::new());
+    nodes.add("a");
+    nodes.run(2 * SECOND);
+    assert_eq!(nodes.roles(0), [Role::Leader]);
+
+    let members = nodes.0[0].consensus.view().members;
+    assert_eq!(check_removal(&members, 1), Err(MembershipError::LastVoter));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     faulty_disk::{CrashRetention, FaultyDisk},
-    log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open},
+    log::{GroupAppend, LogBatch, LogConfig, LogWriter, RecoveredGroup, open},
 };
 
 const GROUP: u32 = 3;
@@ -237,6 +237,18 @@ fn committed_entries_survive_leadership_transfer() {
 }
 
 #[test]
+fn uncommitted_entries_cannot_be_read_from_the_log() {
+    let mut peer = Peer::new(1, &[1]);
+    peer.settle();
+    let position = peer.replica.propose(block("a")).unwrap();
+    peer.poll();
+    assert_eq!(peer.replica.read_log(position.index, position.index), None);
+
+    peer.write();
+    assert_eq!(peer.replica.read_log(position.index, position.index), Some(vec![(position, block("a"))]));
+}
+
+#[test]
 fn read_waits_for_leadership_confirmation() {
     let mut peer = Peer::new(1, &[1]);
     assert_eq!(peer.replica.read_index(7), Err(ProposeError::Busy), "no commit in this term yet");
@@ -383,6 +395,29 @@ fn restart_requires_snapshot_consistent_with_compacted_log() {
 }
 
 #[test]
+fn start_fails_if_raft_rejects_the_configuration() {
+    let (_, recovered) = open_log(&FaultyDisk::new(1));
+    let config = GroupConfig { election_tick: 2, heartbeat_tick: 2, ..GroupConfig::new(GROUP, 1, vec![1]) };
+
+    let error = Replica::new(&config, recovered, None, 1).map(drop).unwrap_err();
+    let StartError::Config { group: GROUP, reason } = error else { panic!("{error}") };
+    assert!(reason.contains("election tick"), "{reason}");
+}
+
+#[test]
+fn start_fails_if_the_log_has_entries_but_no_start_position() {
+    let disk = FaultyDisk::new(1);
+    let (mut writer, _) = open_log(&disk);
+    let part = GroupAppend::from_blocks(GROUP, 1, 1, vec![block("a")]);
+    writer.append(&LogBatch { groups: vec![part] }).unwrap();
+
+    let (_, recovered) = open_log(&disk.after_crash(CrashRetention::Durable, 0));
+    let error = Replica::new(&GroupConfig::new(GROUP, 1, vec![1]), recovered, None, 1).map(drop).unwrap_err();
+    let StartError::Config { group: GROUP, reason } = error else { panic!("{error}") };
+    assert!(reason.contains("no start position"), "{reason}");
+}
+
+#[test]
 fn proposals_over_uncommitted_limit_are_rejected() {
     let config = GroupConfig {
         uncommitted_bytes_max: 1000,
@@ -456,6 +491,27 @@ fn invalid_messages_are_rejected() {
     beyond.0.commit = 1000;
     let last_index = peers[0].replica.last_index();
     assert_eq!(rejected(&mut peers[0], beyond), MessageError::LostEntries { commit: 1000, last_index });
+}
+
+#[test]
+fn unsupported_entry_and_snapshot_without_index_do_not_affect_a_follower() {
+    let mut peers = three_members();
+    let follower = &mut peers[1].replica;
+    let term = follower.term();
+    let index = follower.last_index();
+
+    // The sender claims a later term, which the follower would adopt from a valid message.
+    let base = Message { from: 3, to: 2, term: term + 1, index, log_term: term, ..Message::default() };
+    let entry_type = EntryType::EntryConfChange;
+    let mut entry = Entry { entry_type, index: index + 1, term: term + 1, ..Entry::default() };
+    checksum::add(&mut entry);
+    let append = Message { msg_type: MessageType::MsgAppend, entries: vec![entry].into(), ..base.clone() };
+    let snapshot = Message { msg_type: MessageType::MsgSnapshot, ..base };
+
+    for (message, reason) in [(append, "unsupported entry type"), (snapshot, "its snapshot has no index")] {
+        assert_eq!(follower.step(RaftMessage(message)), Err(MessageError::Rejected { from: 3, reason }));
+        assert_eq!((follower.term(), follower.last_index()), (term, index));
+    }
 }
 
 #[test]

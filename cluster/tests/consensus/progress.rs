@@ -97,6 +97,19 @@ fn leader_is_replaced_whichever_component_stalls() {
 }
 
 #[test]
+fn follower_with_stalled_peer_thread_reports_no_leader() {
+    let mut nodes = Nodes::three();
+    nodes.0[2].faults.stalled = Some(Component::Peers);
+    nodes.load(6);
+    assert_eq!(nodes.0[2].consensus.leader(), Some(1), "the last known leader may be out of date");
+    assert_eq!(nodes.outages(), [None, None, Some(Outage::NoLeader)]);
+
+    nodes.0[2].faults.stalled = None;
+    nodes.load(5);
+    assert_eq!(nodes.outages(), [None; 3]);
+}
+
+#[test]
 fn leader_that_cannot_send_entries_is_replaced() {
     let mut nodes = Nodes::three();
     nodes.0[0].faults.loses_entries = true;
