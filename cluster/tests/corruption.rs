@@ -12,6 +12,7 @@ use tollgate_cluster::{
 use tollgate_disk::Disk;
 
 const SECOND: u64 = 1_000 / TICK_MS;
+const DATABASE: DatabaseId = DatabaseId(1);
 const PAYMENT: &str = "an acknowledged payment";
 
 fn directory() -> &'static Path {
@@ -62,7 +63,8 @@ impl Cluster {
 
     fn boot(&mut self, node: usize) {
         let replicated_group = Some(GROUP);
-        let config = LogConfig { segment_bytes: 1024, replicated_group, ..LogConfig::default() };
+        let config =
+            LogConfig { segment_bytes: 1024, replicated_group, database: DATABASE, ..LogConfig::default() };
         let mut opened = log::open(Arc::new(self.disks[node].clone()), directory(), config).unwrap();
         let member = node as u64 + 1;
         let config = MemberConfig {
@@ -195,6 +197,27 @@ fn lost_record_is_detected_and_restored_from_one_replica() {
 }
 
 #[test]
+fn member_that_lost_all_segments_does_not_start_as_a_new_member() {
+    let mut cluster = Cluster::new(1);
+    cluster.commit(PAYMENT);
+    cluster.crash(0, CrashRetention::Everything);
+
+    let disk = &cluster.disks[0];
+    for path in disk.files().iter().filter(|path| path.extension().is_some_and(|found| found == "log")) {
+        disk.remove(path).unwrap();
+    }
+
+    // The first attempt must not reset the receipt.
+    for _ in 0..2 {
+        let config = LogConfig { segment_bytes: 1024, replicated_group: Some(GROUP), ..LogConfig::default() };
+        let error = log::open(Arc::new(disk.clone()), directory(), config).map(drop).unwrap_err();
+        let LogError::Corrupt { path, reason, .. } = error else { panic!("{error}") };
+        assert_eq!(path, directory().join("receipt"));
+        assert!(reason.ends_with("records are missing"), "{reason}");
+    }
+}
+
+#[test]
 fn cluster_restarts_after_torn_write_on_every_node() {
     for size in [1, 2, 3, 5] {
         let mut cluster = Cluster::new(size);
@@ -295,4 +318,21 @@ fn corrupt_record_with_newest_entries_is_not_discarded() {
     cluster.run(1);
     cluster.flip_in_last_record(0, 40);
     assert!(!repair(&cluster.disks[0], 3).unwrap());
+}
+
+#[test]
+fn segments_of_another_database_are_not_repaired() {
+    let mut cluster = Cluster::new(1);
+    for _ in 3..=6 {
+        cluster.commit(PAYMENT);
+    }
+
+    let disk = &cluster.disks[0];
+    let (path, offset) = record_of(disk, 3);
+    disk.flip_bit(&path, offset + 40, 0);
+
+    let snapshot = SnapshotMeta { index: 6, term: 2, members: Membership::from_voters(&[1]) };
+    let plan = |database| Repair::plan(disk, directory(), database, GROUP, &snapshot).unwrap();
+    assert!(plan(DATABASE).is_some());
+    assert!(plan(DatabaseId(2)).is_none());
 }

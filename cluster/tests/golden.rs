@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tollgate_cluster::{
-    DatabaseId,
+    DatabaseId, UnsupportedVersion,
     faulty_disk::FaultyDisk,
     log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta},
     replica::{GroupConfig, MemberChange, Outbox, Replica},
@@ -121,6 +121,17 @@ fn snapshot_of_another_version_is_not_skipped_as_corrupt() {
 
     let error = snapshot::open_latest(&disk, directory, 2, u64::MAX).map(drop).unwrap_err();
     assert!(error.to_string().contains("unsupported format version 1 (this build uses version "), "{error}");
+}
+
+#[test]
+fn snapshot_header_of_another_version_is_not_reported_as_corrupt() {
+    let disk = FaultyDisk::new(1);
+    let path = Path::new("snap").join(snapshot::file_name(2, 40));
+    disk.overwrite(&path, include_bytes!("golden/unsupported.snapshot"));
+
+    let error = snapshot::read_header(&*disk.open(&path).unwrap()).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::Other);
+    assert_eq!(error.downcast::<UnsupportedVersion>().unwrap(), UnsupportedVersion(1));
 }
 
 #[test]

@@ -246,6 +246,23 @@ fn corrupt_newest_snapshot_falls_back_to_previous() {
 }
 
 #[test]
+fn snapshot_whose_metadata_does_not_match_its_file_name_is_skipped() {
+    let disk = FaultyDisk::new(1);
+    let directory = Path::new(DIRECTORY);
+    let bytes = disk.read(&write(&disk, 10).unwrap().path).unwrap();
+
+    disk.overwrite(&directory.join(snapshot::file_name(GROUP, 20)), &bytes);
+    assert_eq!(latest_index(&disk), (10, 1));
+
+    disk.overwrite(&directory.join(snapshot::file_name(GROUP + 1, 10)), &bytes);
+    let latest = open_latest(&disk, directory, GROUP + 1, u64::MAX).unwrap();
+    assert!(latest.snapshot.is_none());
+
+    let [SnapshotError::Invalid { reason, .. }] = &latest.invalid[..] else { panic!("{latest:?}") };
+    assert!(reason.contains("does not match the file name"), "{reason}");
+}
+
+#[test]
 fn disk_error_preserves_previous_snapshot() {
     let before = FaultyDisk::new(1);
     write(&before, 10).unwrap();

@@ -478,6 +478,28 @@ mod tests {
     }
 
     #[test]
+    fn entry_corrupted_in_memory_is_not_written_and_poisons_the_writer() {
+        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
+        let open =
+            |disk: FaultyDisk| crate::log::open(Arc::new(disk), Path::new("log"), config.clone()).unwrap();
+        let batch = |index| {
+            let mut part = GroupAppend::from_blocks(0, 1, index, vec!["payment".into()]);
+            checksum::add(&mut part.entries[0]);
+            LogBatch { groups: vec![part] }
+        };
+
+        let disk = FaultyDisk::new(1);
+        let mut writer = open(disk.clone()).writer;
+        writer.append(&batch(1)).unwrap();
+
+        let mut corrupt = batch(2);
+        corrupt.groups[0].entries[0].data = "paymant".into();
+        assert!(matches!(writer.append(&corrupt), Err(LogError::CorruptEntry(2))));
+        assert!(matches!(writer.append(&batch(2)), Err(LogError::Poisoned)));
+        assert_eq!(open(disk.after_crash(CrashRetention::Everything, 1)).take_group(0).last_index(), 1);
+    }
+
+    #[test]
     fn first_write_to_spare_page_is_zero_padded() {
         let disk = FaultyDisk::new(1);
         let path = Path::new("spare");

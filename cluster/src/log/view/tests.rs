@@ -238,3 +238,19 @@ fn reading_corrupt_entry_returns_error() {
     disk.flip_bit(Path::new("log/0000000000000001.log"), 300, 2);
     assert_eq!(view.entries(2, 3, None, context()).unwrap()[0].data, vec![3; 500]);
 }
+
+#[test]
+fn overwritten_entry_is_not_read_back_from_disk() {
+    let mut harness = Harness::new(1);
+    let part = |term| GroupAppend::from_blocks(GROUP, term, 2, vec![Bytes::from(vec![3; 2000])]);
+    harness.view.append(part(1).entries.iter().cloned());
+    harness.writer.append(&LogBatch { groups: vec![part(1)] }).unwrap();
+
+    // The replacement leaves the cache before it reaches the disk.
+    harness.view.append(part(2).entries.iter().cloned());
+    harness.view.evict(2);
+    assert!(harness.view.recent.is_empty());
+
+    let error = harness.view.entries(2, 3, None, context()).unwrap_err();
+    assert!(error.to_string().contains("entry 2 on disk has unexpected term 1"), "{error}");
+}
