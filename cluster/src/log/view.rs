@@ -246,7 +246,8 @@ impl LogView {
             let position = index.checked_sub(entries.first()?.index)?;
             entries.get(position as usize).cloned()
         };
-        if let Some(entry) = find(&cached) {
+        // A record that was read before its last entries were replaced on disk has their old versions.
+        if let Some(entry) = find(&cached).filter(|entry| self.term_of(index) == Some(entry.term)) {
             return Ok(entry);
         }
 

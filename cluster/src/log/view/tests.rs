@@ -253,4 +253,23 @@ fn overwritten_entry_is_not_read_back_from_disk() {
 
     let error = harness.view.entries(2, 3, None, context()).unwrap_err();
     assert!(error.to_string().contains("entry 2 on disk has unexpected term 1"), "{error}");
+    assert!(harness.view.entries(2, 3, None, context()).is_err(), "a second read must fail too");
+}
+
+#[test]
+fn entry_that_was_read_back_while_being_overwritten_is_not_served_later() {
+    let mut harness = Harness::new(1);
+    let old = GroupAppend::from_blocks(GROUP, 1, 2, vec![Bytes::from(vec![1; 2000]); 2]);
+    harness.view.append(old.entries.iter().cloned());
+    harness.writer.append(&LogBatch { groups: vec![old] }).unwrap();
+    harness.view.evict(2);
+
+    // Entry 2 shares its record with the old entry 3, whose replacement is not on disk yet.
+    let new = GroupAppend::from_blocks(GROUP, 2, 3, vec![Bytes::from(vec![2; 2000])]);
+    harness.view.append(new.entries.iter().cloned());
+    harness.view.entries(2, 3, None, context()).unwrap();
+
+    harness.writer.append(&LogBatch { groups: vec![new] }).unwrap();
+    harness.view.evict(3);
+    assert_eq!(harness.view.entries(3, 4, None, context()).unwrap()[0].term, 2);
 }
