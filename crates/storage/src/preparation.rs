@@ -356,10 +356,11 @@ impl Preparation {
             (PendingRows::Written(rows, conflicts), _) => {
                 prepared.copy_written(&conversion, now, rows, conflicts).map(|()| rows.len())
             }
-            (PendingRows::SinceSnapshot, None) => prepared.copy_all(&self.after, &conversion, now, pause),
-            (PendingRows::SinceSnapshot, Some(last_snapshot)) => {
+            // A comparison would miss a row that was copied after the snapshot and has changed back since.
+            (PendingRows::SinceSnapshot, Some(last_snapshot)) if !prepared.is_ahead => {
                 prepared.copy_changes(&conversion, now, last_snapshot.pages(), pause)
             }
+            (PendingRows::SinceSnapshot, _) => prepared.copy_all(&self.after, &conversion, now, pause),
         };
 
         // Keep the snapshot, because dropping it is slow and this may run inside the transaction.
@@ -538,14 +539,7 @@ impl PreparedTable {
         last_snapshot: TablePages<'_>,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
-        let mut differences = now.differences(last_snapshot);
-        if self.is_ahead {
-            // Some rows were copied after the snapshot was taken. A live tail that matches the snapshot may
-            // therefore still differ from the tail in the prepared table.
-            for difference in differences.iter_mut() {
-                difference.has_same_tail = false;
-            }
-        }
+        let differences = now.differences(last_snapshot);
 
         for index in self.indexes() {
             index.begin_batch();
@@ -856,5 +850,43 @@ fn image<'r>(
     match row {
         Some(row) if is_converted => conversion.row(row, image).map(Some),
         row => Ok(row.inspect(|row| meter::charge_row(*row))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamic;
+    use tollgate_schema::{ddl, record, value::Value};
+
+    #[test]
+    fn reverted_writes_are_not_lost_when_tracking_overflows() {
+        let [before, after] = ["INTEGER", "BIGINT"].map(|column_type| {
+            let text = format!("CREATE TABLE t (k INTEGER NOT NULL PRIMARY KEY, n {column_type})");
+            Arc::new(ddl::parse(&text).unwrap())
+        });
+        let put = |store: &mut Store, row: [i32; 2]| {
+            dynamic::upsert(store, 0, &row.map(Value::Integer), &[], 0).unwrap();
+        };
+        let mut store = Store::new(before.clone());
+        put(&mut store, [1, 10]);
+
+        let mut preparation = Preparation::new(&before, &after, 0, None).unwrap();
+        preparation.catch_up(store.freeze(), &mut || ()).unwrap();
+        assert!(preparation.start_tracking(&mut store));
+        preparation.catch_up(store.freeze(), &mut || ()).unwrap();
+
+        put(&mut store, [1, 11]);
+        put(&mut store, [2, 20]);
+        preparation.copy_written(&mut store, RowCounts::ALL).unwrap();
+
+        // The next write overflows the list, and the table returns to its state in the last snapshot.
+        store.track_writes(0, 0);
+        put(&mut store, [1, 10]);
+        dynamic::delete(&mut store, 0, &[Value::Integer(2)]).unwrap();
+        store.change_catalog_prepared(&after, 0, &mut preparation).unwrap();
+
+        let rows = Vec::from_iter(store.scan(0).map(|row| record::decode_row(after.table(0), row.row())));
+        assert_eq!(rows, [[Value::Integer(1), Value::BigInt(10)]]);
     }
 }
