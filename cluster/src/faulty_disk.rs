@@ -105,11 +105,6 @@ impl FaultyDisk {
         self.state().crash_at = Some(operation);
     }
 
-    /// Cuts the power now.
-    pub fn crash(&self) {
-        self.state().crashed = true;
-    }
-
     /// Lets reads succeed after a power loss, so that only the next write notices it.
     pub fn stay_readable(&self) {
         self.state().stays_readable = true;

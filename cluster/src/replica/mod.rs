@@ -105,12 +105,6 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Returns the Raft group ID.
-    #[must_use]
-    pub fn group(&self) -> u32 {
-        self.group
-    }
-
     /// Returns this member's ID.
     #[must_use]
     pub fn member(&self) -> u64 {
