@@ -133,7 +133,9 @@ fn group_state(state: &[u8]) -> String {
         return error.to_string();
     }
 
-    let description = groups.describe("g").expect("the group was restored");
+    // The coordinator drops a group that has never had a member.
+    let Some(description) = groups.describe("g") else { return ACCEPTED.to_string() };
+
     // Exercise the restored group: send heartbeats, add a member, and let all sessions expire.
     for member in &description.members {
         let identity = Identity {

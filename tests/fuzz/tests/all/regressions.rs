@@ -32,6 +32,12 @@ fn segment_with_first_sequence_zero() {
     assert_rejects_hex("log_segments", segment, "first sequence number is out of range");
 }
 
+/// The target expected every restored group to exist.
+#[test]
+fn restored_group_that_never_had_a_member() {
+    assert_accepts("kafka_group_state", "\x01\0\0\0\0\x01\0\0\x01\0\0\0\0\0\0\0\0");
+}
+
 /// A five-byte message caused a 1.4 MB allocation.
 #[test]
 fn raft_message_with_oversized_field_length() {
