@@ -362,6 +362,9 @@ impl World {
         {
             self.report.fetched += 1;
             self.begin_fetch(member, offer);
+        } else if self.members[member].disk.is_crashed() {
+            // A member that awaits a snapshot writes no log, so nothing else would notice the power loss.
+            return self.crash(member);
         } else {
             let up = self.members[member].running_at(self.now_us).expect("the member is running");
             up.consensus.fetched(behind.is_none()).expect("replicas do not diverge");
