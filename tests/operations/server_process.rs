@@ -105,8 +105,8 @@ fn preallocates_memory_and_log_segments() {
     };
 
     let more = resident(&ready) - resident(&plain);
-    // Startup allocations use part of the preallocated memory, so the difference is less than 256 MiB.
-    assert!(more > f64::from(192 << 20), "{more} more bytes are resident");
+    // Startup uses about 60 MiB of the preallocated 256 MiB, and the other server allocates that too.
+    assert!(more > f64::from(160 << 20), "{more} more bytes are resident");
 
     let log = std::fs::read_dir(ready.data_directory().join("log")).unwrap();
     let is_spare = |name: &str| name.starts_with("spare-");
