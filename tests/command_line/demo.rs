@@ -107,6 +107,7 @@ fn signal_stops_demo_with_summary() {
         let mut out = String::new();
         process.stdout.take().expect("the output is piped").read_to_string(&mut out).expect("valid UTF-8");
         assert!(out.contains(" decisions in ") && out.contains("accepted"), "{out}");
+        assert_eq!(out.matches("double tap").count(), 1, "{out}");
     }
 }
 

@@ -14,9 +14,10 @@ pub(super) struct DemoStats {
     pub(super) exported: Option<ExportProgress>,
 }
 
-/// Returns the hit count of each rule that the metro procedures evaluate.
+/// Returns the hit count of each rule that `ValidateEntry` evaluates.
 fn fraud_by_rule(calls: &CallStatus) -> Vec<(String, u64)> {
-    let rules = calls.procedures.iter().flat_map(|procedure| &procedure.rules);
+    let entry = calls.procedures.iter().find(|procedure| procedure.name == "ValidateEntry");
+    let rules = entry.into_iter().flat_map(|procedure| &procedure.rules);
     rules.map(|rule| (rule.rule.clone(), rule.hits)).collect()
 }
 
