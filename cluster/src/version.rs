@@ -1,7 +1,7 @@
 //! The format version of data directories, log segments, snapshots, backups and peer connections.
 
 /// The format version that this build reads and writes. Development builds used lower numbers.
-pub const FORMAT_VERSION: u32 = 16;
+pub const FORMAT_VERSION: u32 = 17;
 
 /// The error for data or a peer whose version is not [`FORMAT_VERSION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -308,21 +308,114 @@ fn expired_entries_of_a_backlog_leave_memory() {
     let rows = |table| table_status(&setup.server, table, "rows").unwrap_or(0);
     wait::until_true(|| rows("TOLLGATE_LEDGERS") == 3).expect("cards 1, 3 and 4 have an entry");
     assert_eq!(rows("TOLLGATE_ACTIVE_LEDGERS"), 0);
-    assert_eq!(rows("TOLLGATE_LISTS"), 2, "the list has its marker and card 2");
+    assert_eq!(rows("TOLLGATE_LISTS"), 1, "the list has only its marker");
+}
 
-    // The entry of card 2 ends at minute 15, and that of card 7 at minute 75.
-    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
-    for (card, minute) in [(7, 60), (8, 90)] {
-        let at_ms = start_ms + minute * HOUR_MS / 60;
-        setup.send("pays", 0, at_ms, ("", payment(card * 5, card, 2, at_ms)));
+#[test]
+fn live_call_does_not_hide_the_list_entries_of_a_backlog() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    run_cli(&setup.server, &["import", "pause", "pays"]);
+    setup.deploy(&format!("http = {{ path = '/pay' }}\n{LASTING}"));
+
+    // The entry of card 1 has expired by now. That of card 2 has not, but ends before the live one.
+    let start_ms = now_ms();
+    for (id, card, shop, minutes_ago) in
+        [(1, 1, 2, 50), (2, 1, 0, 45), (3, 1, 0, 30), (4, 2, 2, 9), (5, 2, 0, 8)]
+    {
+        let at_ms = start_ms - minutes_ago * HOUR_MS / 60;
+        setup.send("pays", 0, at_ms, ("", payment(id, card, shop, at_ms)));
     }
     setup.source.flush();
 
-    wait_for_offsets(&setup.server, "pays", 27);
+    for card in [1, 2] {
+        setup.server.post_ok("/pay", &payment(10 + card, card, 2, start_ms));
+    }
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    wait_for_offsets(&setup.server, "pays", 5);
 
-    // The list has its marker, and cards 7 and 8.
-    wait::until_true(|| rows("TOLLGATE_FORMER_ENTRIES") == 3).expect("three cards were listed");
-    assert_eq!(rows("TOLLGATE_LISTS"), 3);
+    let actions = setup.rows("SELECT action FROM pays WHERE id < 10 ORDER BY id");
+    assert_eq!(actions, ["PASS", "LISTED", "PASS", "PASS", "LISTED"]);
+    run_cli(&setup.server, &["rules", "verify", "shop"]);
+}
+
+#[test]
+fn renewal_does_not_hide_a_list_entry_from_an_earlier_record() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(LASTING);
+
+    // Both entries are still active, so the second takes the place of the first in memory.
+    let start_ms = now_ms() - HOUR_MS / 6;
+    for (id, shop, minute) in [(1, 2, 0), (2, 2, 8), (3, 0, 1)] {
+        let at_ms = start_ms + minute * HOUR_MS / 60;
+        setup.send("pays", 0, at_ms, ("", payment(id, 1, shop, at_ms)));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 3);
+    assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), ["PASS", "LISTED", "LISTED"]);
+    run_cli(&setup.server, &["rules", "verify", "shop"]);
+}
+
+#[test]
+fn entries_of_a_backlog_survive_repartitioning_until_they_are_erased() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.send_rounds(start_ms, 0..1, 4, false);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    wait_for_offsets(&setup.server, "pays", 4);
+    run_cli(&setup.server, &["backup", "copy"]);
+    setup.server.kill();
+    std::fs::remove_dir_all(setup.server.data_directory()).unwrap();
+
+    setup.server.change_config("partitions = 4", "partitions = 6");
+    programs::run(&mut setup.server.command(&["restore", "copy", "--data-dir", "data", "--partitions", "6"]));
+    setup.server.restart();
+    setup.send_rounds(start_ms, 1..5, 4, false);
+    setup.assert_lasting_actions(4);
+
+    let rows = || table_status(&setup.server, "TOLLGATE_BACKLOG_ENTRIES", "rows").unwrap_or(0);
+    wait::until_true(|| rows() == 6).expect("each partition has the entry of card 2");
+    run_cli(&setup.server, &["rules", "erase", "shop", "buyer", "2", "--keep-files"]);
+    wait::until_true(|| rows() == 0).expect("the entry is erased");
+}
+
+#[test]
+fn removal_from_a_list_ends_the_entry_of_a_backlog() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.send_rounds(start_ms, 0..1, 3, false);
+
+    setup.server.restart();
+    setup.deploy(LASTING);
+    wait_for_offsets(&setup.server, "pays", 3);
+    run_cli(&setup.server, &["rules", "edit-list", "blocked", "2", "--remove"]);
+
+    setup.send_rounds(start_ms, 1..2, 3, false);
+    wait_for_offsets(&setup.server, "pays", 6);
+    assert_eq!(setup.rows("SELECT action FROM pays WHERE card = 2 ORDER BY id"), ["PASS", "PASS"]);
+}
+
+#[test]
+fn replayed_event_does_not_hide_the_list_entries_of_earlier_events() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(&LASTING.replace("after = \"15m\", ", "").replace("\"event\" }", "\"replay\" }"));
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+
+    // Card 2 is listed until minute 15, and card 7 overtakes its second payment.
+    let start_ms = now_ms() - 100 * HOUR_MS / 60;
+    for (id, card, shop, minute) in [(1, 2, 2, 0), (2, 7, 2, 90), (3, 2, 0, 10)] {
+        let event = payment(id, card, shop, start_ms + minute * HOUR_MS / 60);
+        setup.send("pays", 0, now_ms(), ("", event));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 3);
+    assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), ["PASS", "PASS", "LISTED"]);
 }
 
 #[test]
@@ -337,6 +430,8 @@ fn backlog_reads_entries_that_have_moved_to_disk() {
     setup.server.post_ok("/api/v1/admin/snapshot", &json!({}));
     let is_on_disk = || table_status(&setup.server, "TOLLGATE_LEDGERS", "disk_rows") == Some(2);
     wait::until_true(is_on_disk).expect("the entries of cards 1 and 3 move to disk");
+    let is_on_disk = || table_status(&setup.server, "TOLLGATE_BACKLOG_ENTRIES", "disk_rows") > Some(0);
+    wait::until_true(is_on_disk).expect("the list entry of card 2 moves to disk");
 
     setup.send_rounds(start_ms, 1..5, 4, false);
     setup.assert_lasting_actions(4);

@@ -31,7 +31,10 @@ use std::{
 };
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateActiveLedgers, TollgateLedgers, TollgateLedgersRef, TollgateLists},
+    builtin::tables::{
+        Tables, TollgateActiveLedgers, TollgateBacklogEntries, TollgateBacklogEntriesRef, TollgateLedgers,
+        TollgateLedgersRef, TollgateLists,
+    },
     transaction::Outcome,
 };
 use tollgate_rules::{
@@ -631,6 +634,17 @@ impl Sandbox {
                     author: None,
                     at,
                     retained_until: until.map(|until_us| until_us.max(at)),
+                })?;
+            }
+            Change::BacklogEntry(row) => {
+                let period = TollgateBacklogEntriesRef::from(row);
+                tx.tollgate_backlog_entries().upsert(TollgateBacklogEntries {
+                    list: period.list(),
+                    entry: period.entry(),
+                    at,
+                    since: period.since(),
+                    until: period.until(),
+                    decision: period.decision(),
                 })?;
             }
             Change::Revocation(row) => {

@@ -14,8 +14,8 @@ use std::{
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
-        TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-        TollgateListsRef,
+        TollgateBacklogEntries, TollgateBacklogEntriesRef, TollgateFormerEntries, TollgateFormerEntriesRef,
+        TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef,
     },
 };
 use tollgate_rules::{
@@ -95,6 +95,7 @@ pub(crate) enum Change<'v> {
     List { list: &'v str, entry: &'v str, until: Option<i64> },
     LedgerEntry(RowRef<'v>),
     Revocation(RowRef<'v>),
+    BacklogEntry(RowRef<'v>),
 }
 
 impl<'v> Change<'v> {
@@ -105,6 +106,7 @@ impl<'v> Change<'v> {
             Change::List { list, entry, until } => (1, list.as_bytes(), entry.as_bytes(), until),
             Change::LedgerEntry(row) => (2, row.fixed, row.tail, None),
             Change::Revocation(row) => (3, row.fixed, row.tail, None),
+            Change::BacklogEntry(row) => (4, row.fixed, row.tail, None),
         };
 
         let length = u8::try_from(first.len()).expect("list names and fixed columns are short");
@@ -127,7 +129,8 @@ impl<'v> Change<'v> {
             0 => Change::Unlist { list: text(first), entry: text(second) },
             1 => Change::List { list: text(first), entry: text(second), until },
             2 => Change::LedgerEntry(RowRef { fixed: first, tail: second }),
-            _ => Change::Revocation(RowRef { fixed: first, tail: second }),
+            3 => Change::Revocation(RowRef { fixed: first, tail: second }),
+            _ => Change::BacklogEntry(RowRef { fixed: first, tail: second }),
         }
     }
 }
@@ -286,6 +289,14 @@ impl SharedHistory {
             }
         })?;
 
+        for row in snapshot.snapshots[0].stream_rows(snapshot.tables.table_id(TollgateBacklogEntries::ID)) {
+            progress.step()?;
+            let period = TollgateBacklogEntriesRef::from(row.row());
+            if !writers.contain(period.at(), period.decision().map(id_of)) {
+                Change::BacklogEntry(row.row()).insert_into(&mut lists, period.at());
+            }
+        }
+
         let list_changes = lists.inserts() as usize;
         Ok(SharedHistory { lists: lists.finish(), list_changes, writers })
     }
@@ -352,6 +363,13 @@ impl Writers {
                 all.insert(Writers::key(listing.at_us, &id), &[]);
             }
         })?;
+        for row in snapshot.snapshots[0].stream_rows(snapshot.tables.table_id(TollgateBacklogEntries::ID)) {
+            progress.step()?;
+            let period = TollgateBacklogEntriesRef::from(row.row());
+            if let Some(id) = period.decision() {
+                all.insert(Writers::key(period.at(), id), &[]);
+            }
+        }
 
         let mut reevaluated = Sorter::new(&snapshot.scratch);
         if all.inserts() > 0 {

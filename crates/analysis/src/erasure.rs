@@ -22,10 +22,10 @@ use tollgate_procedures::{
     builtin::{
         exports,
         tables::{
-            TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef,
-            TollgateDeliveries, TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef,
-            TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateSessions,
-            TollgateSessionsRef,
+            TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateBacklogEntries,
+            TollgateBacklogEntriesRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
+            TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers,
+            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateSessions, TollgateSessionsRef,
         },
     },
     procedure::Procedure,
@@ -347,20 +347,29 @@ impl<'v> Search<'_, 'v> {
             is_key(row.list(), row.entry()) || mentions(row.reason(), word.as_deref()) && is_by_decision()
         })?;
 
-        let former = self.snapshot.tables.table_id(TollgateFormerEntries::ID);
-        let definition = self.snapshot.catalog().table(former);
         let forms = BTreeSet::from_iter(entries.iter().map(|(_, form)| encode(form.as_bytes())));
-        self.indexed_table(
-            former,
-            |_, reader| {
-                let with_entry = reader.disk_lookup(definition.column("ENTRY")?)?;
-                Some(Box::new(forms.iter().flat_map(move |form| with_entry(form))))
-            },
-            |_, row| {
-                let row = TollgateFormerEntriesRef::from(row);
-                is_key(row.list(), row.entry())
-            },
-        )
+        for id in [TollgateFormerEntries::ID, TollgateBacklogEntries::ID] {
+            let table = self.snapshot.tables.table_id(id);
+            let definition = self.snapshot.catalog().table(table);
+            self.indexed_table(
+                table,
+                |_, reader| {
+                    let with_entry = reader.disk_lookup(definition.column("ENTRY")?)?;
+                    Some(Box::new(forms.iter().flat_map(move |form| with_entry(form))))
+                },
+                |_, row| {
+                    if id == TollgateFormerEntries::ID {
+                        let row = TollgateFormerEntriesRef::from(row);
+                        is_key(row.list(), row.entry())
+                    } else {
+                        let row = TollgateBacklogEntriesRef::from(row);
+                        is_key(row.list(), row.entry())
+                    }
+                },
+            )?;
+        }
+
+        Ok(())
     }
 
     fn ledgers(

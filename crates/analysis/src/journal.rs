@@ -8,7 +8,10 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::{
         lake::LIST_PREFIX,
-        tables::{TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLists, TollgateListsRef},
+        tables::{
+            TollgateBacklogEntries, TollgateBacklogEntriesRef, TollgateFormerEntries,
+            TollgateFormerEntriesRef, TollgateLists, TollgateListsRef,
+        },
     },
 };
 use tollgate_rules::{
@@ -175,6 +178,15 @@ impl<'v> History<'v> {
             }
             Ok(())
         })?;
+
+        let backlog = self.snapshot.tables.table_id(TollgateBacklogEntries::ID);
+        for row in self.snapshot.snapshots[0].stream_rows(backlog) {
+            progress.step()?;
+            let row = TollgateBacklogEntriesRef::from(row.row());
+            if row.list() == list && row.decision().is_some() {
+                sink(Entry::list(list, row.entry(), row.at(), Some(Some(row.until()))), row.at())?;
+            }
+        }
 
         // An entry that expires is archived from the start.
         self.snapshot.visit(current, true, progress, |row| {

@@ -178,9 +178,10 @@ impl Mover<'_> {
             cell::TABLE => Ok(()),
             "TOLLGATE_DELIVERIES" if !self.is_heir() => Ok(()),
             _ if self.catalog.is_replicated(id) => self.route(name, |_, _| 0),
-            "TOLLGATE_DECLARATIONS" | "TOLLGATE_IMPORT_CLOCKS" | "TOLLGATE_JOURNALED" => {
-                self.copy_to_all(name)
-            }
+            "TOLLGATE_BACKLOG_ENTRIES"
+            | "TOLLGATE_DECLARATIONS"
+            | "TOLLGATE_IMPORT_CLOCKS"
+            | "TOLLGATE_JOURNALED" => self.copy_to_all(name),
             "TOLLGATE_COUNTERS" => self.counters(table),
             // A queue may start before its first timer.
             "TOLLGATE_TIMER_QUEUES" => self.each_row(name, |mover, _, _, row| {

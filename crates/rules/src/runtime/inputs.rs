@@ -1,7 +1,7 @@
 //! Reads rule inputs from the store: the rows of an event's entities, ledgers and lists.
 
 use super::{
-    backfill,
+    backfill, backlog_entries,
     buffers::with_key,
     label_times::{EarlierRows, LabelLogs, StoredLogs},
 };
@@ -10,6 +10,7 @@ use std::{cell::Cell, ops::RangeInclusive};
 use tollgate_cel::{RuleInputs, WINDOW_LIMIT};
 use tollgate_procedures::{
     abort::Abort,
+    builtin::tables::TollgateBacklogEntries,
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
     transaction::Tx,
@@ -323,7 +324,17 @@ impl<'a> StoreInputs<'a> {
                 .any_entry(text, |entry| list.initial_entries.iter().any(|initial| initial == entry));
         }
 
-        list.matching.any_entry(text, contains)
+        list.matching.any_entry(text, |entry| contains(entry) || self.has_backlog_entry(list, entry))
+    }
+
+    #[inline]
+    fn has_backlog_entry(&self, list: &ListUse, entry: &str) -> bool {
+        if self.as_of_us >= self.now_us {
+            return false;
+        }
+
+        let table = self.sources.system_tables.table_id(TollgateBacklogEntries::ID);
+        backlog_entries::covers(self.home, table, (&list.name, entry), self.as_of_us, self.as_of_us)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::{
     backlog::has_started,
-    journal,
+    backlog_entries, journal,
     system_tables::{IndexKey, Partitions},
 };
 use crate::{
@@ -20,7 +20,7 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::{
         imports,
-        tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
+        tables::{Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateLists, TollgateListsRef},
     },
     parameter::ValueError,
     procedure::Procedure,
@@ -34,14 +34,14 @@ use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 /// The index by list and entry.
 const BY_LIST_AND_ENTRY: usize = 0;
 
-/// The index by list and expiry time.
-const BY_EXPIRY: usize = 1;
-
 /// The maximum number of entries in one change or response.
 pub const ENTRIES_MAX: usize = 10_000;
 
 /// The TTL of `TOLLGATE_FORMER_ENTRIES`.
 const ARCHIVE_US: i64 = 400 * MICROS_PER_DAY;
+
+/// The time by which the stored clock of an import can lag although the import is up to date.
+const CLOCK_LAG_US: i64 = 20_000_000;
 
 /// The author prefix of entries added by a rule. The decision ID follows it.
 const BY_DECISION: &str = "decision ";
@@ -51,63 +51,79 @@ pub fn decision_of(author: Option<&str>) -> Option<DecisionId> {
     parse_id(author?.strip_prefix(BY_DECISION)?)
 }
 
-/// Returns whether an entry that expires covers `as_of_us`. One that no rule has added has no start, because
-/// lists are often loaded after the events that they apply to.
-pub(super) fn covers(row: TollgateListsRef<'_>, as_of_us: i64) -> bool {
-    let Some((until_us, retained_us)) = row.until().zip(row.retained_until()) else { return true };
-    let given_us = until_us - (retained_us - row.at());
-    as_of_us < until_us && (has_started(given_us, as_of_us) || decision_of(row.author()).is_none())
+/// Returns the start and end of an entry that expires.
+fn period_of(row: TollgateListsRef<'_>) -> Option<(i64, i64)> {
+    let (until_us, retained_us) = row.until().zip(row.retained_until())?;
+    Some((until_us - (retained_us - row.at()), until_us))
 }
 
-/// Adds an entry on behalf of a decision, unless it is already listed for at least as long. Returns whether
-/// the list changed.
+/// Returns whether an entry covers `as_of_us`. One that no rule has added has no start, because lists are
+/// often loaded after the events that they apply to.
+pub(super) fn covers(row: TollgateListsRef<'_>, as_of_us: i64) -> bool {
+    let Some((since_us, until_us)) = period_of(row) else { return true };
+    as_of_us < until_us && (has_started(since_us, as_of_us) || decision_of(row.author()).is_none())
+}
+
+/// Adds an entry that expires on behalf of a decision, unless it is already listed for at least as long.
+/// Returns whether the list changed.
 pub(crate) fn add_for_decision(
     partitions: &mut Partitions<'_, '_>,
     id: &DecisionId,
     row: TollgateLists<'_>,
 ) -> Result<bool, Abort> {
-    let mut encoded = Vec::new();
-    for text in [row.list, row.entry] {
-        key::push_text(Some(text.as_bytes()), &mut encoded);
-    }
+    let TollgateLists { list, entry, at, .. } = row;
+    let since = partitions.as_of_us();
+    let until = row.until.expect("the entries of rules expire");
+    let is_backlog = partitions.backlog_us.is_some();
 
-    // This lookup needs no further partition, so an entry that is already listed causes no restart.
-    let existing = partitions.list_entry(&encoded).map(|existing| TollgateListsRef::from(existing).until());
-    if existing.is_some_and(|until| until.is_none() || until >= row.until) {
+    // These lookups need no further partition, so an entry that is already listed causes no restart.
+    let existing = partitions.list_entry(&IndexKey::new(list).text(entry).into_bytes());
+    let existing = existing.map(TollgateListsRef::from);
+    let is_outlasted = existing.is_some_and(|existing| existing.until().is_none_or(|end_us| end_us >= until));
+    if is_outlasted && (!is_backlog || existing.is_some_and(|existing| covers(existing, since))) {
         return Ok(false);
     }
 
-    let author = format!("{BY_DECISION}{}", hex(id));
-    let backlog_us = partitions.backlog_us;
-    partitions.change_lists(|tx| {
-        if let Some(backlog_us) = backlog_us {
-            evict_passed_entries(tx, row.list, backlog_us)?;
-        }
-        put_entry(tx, TollgateLists { author: Some(&author), ..row })
-    })?;
-    Ok(true)
-}
-
-/// Deletes a few entries whose expiry time all imports have passed. The table's TTL counts from the commit,
-/// so it would hold all entries of a backlog in memory until the import has caught up.
-fn evict_passed_entries(tx: &mut Tx<'_>, list: &str, backlog_us: i64) -> Result<(), Abort> {
-    /// Covers records that arrive out of order.
-    const MARGIN_US: i64 = 3_600_000_000;
-    /// More than one, so that eviction outpaces the additions.
-    const EVICTED_MAX: usize = 8;
-
-    let Some(import_us) = imports::slowest_clock_us(tx.store()) else { return Ok(()) };
-    let cutoff_us = import_us.min(backlog_us) - MARGIN_US;
-
-    let table = tx.tables()[usize::from(TollgateLists::ID)];
-    let oldest = IndexKey::new(list).rows(tx.store(), table, BY_EXPIRY, 0).map(TollgateListsRef::from);
-    let passed =
-        oldest.take(EVICTED_MAX).take_while(|row| row.until().is_some_and(|until| until < cutoff_us));
-    for entry in Vec::from_iter(passed.map(|row| row.entry().to_string())) {
-        tx.tollgate_lists().delete(list, &entry)?;
+    let (store, table) = partitions.backlog_entries();
+    if is_backlog && backlog_entries::covers(store, table, (list, entry), since, until - 1) {
+        return Ok(false);
     }
 
-    Ok(())
+    // Live events do not need this period, so it stays out of memory.
+    if is_outlasted || is_backlog && until <= at {
+        let period = TollgateBacklogEntries { list, entry, at, since, until, decision: Some(id) };
+        backlog_entries::add(partitions, period)?;
+        journal::record_list(partitions.store_mut(0), (list, entry), Some(row.until), at)?;
+        return Ok(true);
+    }
+
+    // An import that is behind still needs the period that this one replaces.
+    let mut row = row;
+    if let Some(existing) = existing
+        && let Some((old_since, old_until)) = period_of(existing)
+        && let Some(clock_us) = if is_backlog { Some(0) } else { imports::slowest_clock_us(store) }
+        && clock_us < old_until
+    {
+        let old_since = if decision_of(existing.author()).is_some() { old_since } else { 0 };
+        if old_until >= since && clock_us >= since - CLOCK_LAG_US {
+            // Starting earlier is enough for an import that is up to date, and costs no further row.
+            row.retained_until = Some(at + until - old_since.clamp(since - CLOCK_LAG_US, since));
+        } else {
+            let period = TollgateBacklogEntries {
+                list,
+                entry,
+                at,
+                since: old_since,
+                until: old_until,
+                decision: None,
+            };
+            backlog_entries::add(partitions, period)?;
+        }
+    }
+
+    let author = format!("{BY_DECISION}{}", hex(id));
+    partitions.change_lists(|tx| put_entry(tx, TollgateLists { author: Some(&author), ..row }))?;
+    Ok(true)
 }
 
 /// Adds or replaces an entry. One that expires is archived in advance, so that its expiry takes no work.
@@ -327,6 +343,15 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
 
 /// Applies a [`ListChange`].
 pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
+    // A user's change overrides the entries of rules, also in a backlog. A permanent entry covers them.
+    let expiring = call.put.iter().filter(|put| put.until_us.is_some()).map(|put| &put.entry);
+    for partition in 0..tx.partitions() {
+        let tx = &mut tx.partition(partition);
+        for entry in expiring.clone().chain(&call.remove) {
+            backlog_entries::remove(tx, &call.list, entry)?;
+        }
+    }
+
     tx.everywhere(|tx| Ok(change_entries(tx, call)))?
 }
 

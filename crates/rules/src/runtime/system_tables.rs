@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use std::ops::Bound;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateLayouts, TollgateLists},
+    builtin::tables::{TollgateBacklogEntries, TollgateLayouts, TollgateLists},
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
     transaction::{AnyTx, MultiTx, Tx},
@@ -267,6 +267,11 @@ impl<'a, 's> Partitions<'a, 's> {
     pub(super) fn list_entry(&self, key: &[u8]) -> Option<RowRef<'_>> {
         let table = self.tables.table_id(TollgateLists::ID);
         self.stores[0].find(table, key).map(|id| self.stores[0].row(table, id))
+    }
+
+    /// Returns a held partition and its table of [backlog entries](super::backlog_entries).
+    pub(super) fn backlog_entries(&self) -> (&Store, TableId) {
+        (self.stores[0], self.tables.table_id(TollgateBacklogEntries::ID))
     }
 
     /// Applies `change`, which writes to the lists, in partition 0. Requires all partitions.

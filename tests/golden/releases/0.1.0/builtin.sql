@@ -122,7 +122,6 @@ CREATE TABLE TOLLGATE_LISTS (
   PRIMARY KEY (LIST, ENTRY)
 ) USING TTL 1 SECONDS ON COLUMN RETAINED_UNTIL;
 CREATE INDEX TOLLGATE_LISTS_IN_ORDER ON TOLLGATE_LISTS (LIST, ENTRY);
-CREATE INDEX TOLLGATE_LISTS_BY_EXPIRY ON TOLLGATE_LISTS (LIST, UNTIL);
 
 -- Deployed rule sets, with the table definitions they were written for. Stored in partition 0.
 CREATE TABLE TOLLGATE_RULESETS (
@@ -617,3 +616,16 @@ CREATE STREAM TOLLGATE_JOURNAL (
   IS_SUPERSEDED  TINYINT             NOT NULL,
   DECISION       VARBINARY(1048576)  NOT NULL
 );
+
+-- The list entries of rules that only an import backlog reads, because they have expired or a later one has
+-- taken their place in TOLLGATE_LISTS. Copied to every partition, because replicated tables cannot move to disk.
+CREATE TABLE TOLLGATE_BACKLOG_ENTRIES (
+  LIST           VARCHAR(128 BYTES)  NOT NULL,
+  ENTRY          VARCHAR(1024 BYTES) NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  SINCE          TIMESTAMP           NOT NULL,
+  UNTIL          TIMESTAMP           NOT NULL,
+  DECISION       VARBINARY(16),                 -- NULL if the entry has moved here from TOLLGATE_LISTS
+  PRIMARY KEY (AT, LIST, ENTRY, UNTIL)
+) TIERED USING TTL 400 DAYS ON COLUMN AT;
+CREATE INDEX TOLLGATE_BACKLOG_ENTRIES_BY_ENTRY ON TOLLGATE_BACKLOG_ENTRIES (ENTRY, LIST, UNTIL);
