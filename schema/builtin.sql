@@ -156,6 +156,7 @@ CREATE TABLE TOLLGATE_FORMER_ENTRIES (
   AUTHOR         VARCHAR(128 BYTES),
   ENDED_AT       TIMESTAMP           NOT NULL,
   WAS_REMOVED    TINYINT             NOT NULL,  -- 0 if the entry expires or was replaced
+  SINCE          TIMESTAMP,                     -- NULL unless a rule added the entry
   PRIMARY KEY (AT, LIST, ENTRY)
 ) TIERED USING TTL 400 DAYS ON COLUMN ENDED_AT;
 CREATE INDEX TOLLGATE_FORMER_ENTRIES_IN_ORDER ON TOLLGATE_FORMER_ENTRIES (AT);
@@ -617,15 +618,17 @@ CREATE STREAM TOLLGATE_JOURNAL (
   DECISION       VARBINARY(1048576)  NOT NULL
 );
 
--- The list entries of rules that only an import backlog reads, because they have expired or a later one has
--- taken their place in TOLLGATE_LISTS. Copied to every partition, because replicated tables cannot move to disk.
+-- The list entries that only an import backlog reads, because they have expired or a later one has taken
+-- their place in TOLLGATE_LISTS. Copied to every partition, because replicated tables cannot move to disk.
 CREATE TABLE TOLLGATE_BACKLOG_ENTRIES (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,
   AT             TIMESTAMP           NOT NULL,
   SINCE          TIMESTAMP           NOT NULL,
   UNTIL          TIMESTAMP           NOT NULL,
-  DECISION       VARBINARY(16),                 -- NULL if the entry has moved here from TOLLGATE_LISTS
+  DECISION       VARBINARY(16)       NOT NULL,
+  WAS_REPLACED   TINYINT             NOT NULL,  -- 1 if the decision moved it here from TOLLGATE_LISTS
+  REMOVED_AT     TIMESTAMP,
   PRIMARY KEY (AT, LIST, ENTRY, UNTIL)
 ) TIERED USING TTL 400 DAYS ON COLUMN AT;
 CREATE INDEX TOLLGATE_BACKLOG_ENTRIES_BY_ENTRY ON TOLLGATE_BACKLOG_ENTRIES (ENTRY, LIST, UNTIL);

@@ -359,6 +359,29 @@ fn renewal_does_not_hide_a_list_entry_from_an_earlier_record() {
 }
 
 #[test]
+fn live_renewal_does_not_hide_a_list_entry_from_a_late_record() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.server.restart();
+    setup.deploy(&format!("http = {{ path = '/pay' }}\n{LASTING}"));
+
+    let start_ms = now_ms() - HOUR_MS / 6;
+    setup.send("pays", 0, start_ms, ("", payment(1, 1, 2, start_ms)));
+    setup.source.flush();
+    wait_for_offsets(&setup.server, "pays", 1);
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+    setup.server.post_ok("/pay", &payment(2, 1, 2, now_ms()));
+
+    for (id, at_ms) in [(3, start_ms - 60_000), (4, start_ms + 60_000)] {
+        setup.send("pays", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
+    }
+    setup.source.flush();
+
+    wait_for_offsets(&setup.server, "pays", 3);
+    assert_eq!(setup.rows("SELECT action FROM pays ORDER BY id"), ["PASS", "LISTED", "PASS", "LISTED"]);
+    run_cli(&setup.server, &["rules", "verify", "shop"]);
+}
+
+#[test]
 fn entries_of_a_backlog_survive_repartitioning_until_they_are_erased() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     let start_ms = now_ms() - HOUR_MS;
@@ -397,6 +420,7 @@ fn removal_from_a_list_ends_the_entry_of_a_backlog() {
     setup.send_rounds(start_ms, 1..2, 3, false);
     wait_for_offsets(&setup.server, "pays", 6);
     assert_eq!(setup.rows("SELECT action FROM pays WHERE card = 2 ORDER BY id"), ["PASS", "PASS"]);
+    run_cli(&setup.server, &["rules", "verify", "shop"]);
 }
 
 #[test]

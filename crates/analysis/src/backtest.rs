@@ -31,16 +31,14 @@ use std::{
 };
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{
-        Tables, TollgateActiveLedgers, TollgateBacklogEntries, TollgateBacklogEntriesRef, TollgateLedgers,
-        TollgateLedgersRef, TollgateLists,
-    },
+    builtin::tables::{Tables, TollgateActiveLedgers, TollgateLedgers, TollgateLedgersRef, TollgateLists},
     transaction::Outcome,
 };
 use tollgate_rules::{
     CompiledCatalog, Policies, Policy, hex,
     model::{self, Ruleset},
     runtime::{
+        backlog_entries,
         guards::{self, ByRule},
         ledgers::{self, EntryState},
         lists,
@@ -624,28 +622,24 @@ impl Sandbox {
         match change {
             Change::Unlist { list, entry } => {
                 tx.tollgate_lists().delete(list, entry)?;
+                backlog_entries::remove(tx, list, entry)?;
             }
-            Change::List { list, entry, until } => {
+            Change::List { list, entry, since, until } => {
+                // Only the entries of rules have a start. It does not matter which decision added them.
+                let author = since.map(|_| lists::author_of(&Default::default()));
                 tx.tollgate_lists().upsert(TollgateLists {
                     list,
                     entry,
                     until,
                     reason: None,
-                    author: None,
+                    author: author.as_deref(),
                     at,
-                    retained_until: until.map(|until_us| until_us.max(at)),
+                    retained_until: until
+                        .map(|until| since.map_or(until.max(at), |since| at + until - since)),
                 })?;
             }
             Change::BacklogEntry(row) => {
-                let period = TollgateBacklogEntriesRef::from(row);
-                tx.tollgate_backlog_entries().upsert(TollgateBacklogEntries {
-                    list: period.list(),
-                    entry: period.entry(),
-                    at,
-                    since: period.since(),
-                    until: period.until(),
-                    decision: period.decision(),
-                })?;
+                tx.tollgate_backlog_entries().upsert(backlog_entries::fields(row))?;
             }
             Change::Revocation(row) => {
                 let entry = TollgateLedgersRef::from(row);

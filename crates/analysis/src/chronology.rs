@@ -92,7 +92,7 @@ impl PastDecision<'_> {
 #[derive(Clone, Copy)]
 pub(crate) enum Change<'v> {
     Unlist { list: &'v str, entry: &'v str },
-    List { list: &'v str, entry: &'v str, until: Option<i64> },
+    List { list: &'v str, entry: &'v str, since: Option<i64>, until: Option<i64> },
     LedgerEntry(RowRef<'v>),
     Revocation(RowRef<'v>),
     BacklogEntry(RowRef<'v>),
@@ -101,33 +101,41 @@ pub(crate) enum Change<'v> {
 impl<'v> Change<'v> {
     /// Adds the change under its time. At equal times, changes sort in variant order.
     fn insert_into(self, changes: &mut Sorter<3>, at_us: i64) {
-        let (variant, first, second, until): (u8, _, _, _) = match self {
-            Change::Unlist { list, entry } => (0, list.as_bytes(), entry.as_bytes(), None),
-            Change::List { list, entry, until } => (1, list.as_bytes(), entry.as_bytes(), until),
-            Change::LedgerEntry(row) => (2, row.fixed, row.tail, None),
-            Change::Revocation(row) => (3, row.fixed, row.tail, None),
-            Change::BacklogEntry(row) => (4, row.fixed, row.tail, None),
+        let (variant, first, second, period): (u8, _, _, _) = match self {
+            Change::Unlist { list, entry } => (0, list.as_bytes(), entry.as_bytes(), [None; 2]),
+            Change::List { list, entry, since, until } => {
+                (1, list.as_bytes(), entry.as_bytes(), [since, until])
+            }
+            Change::LedgerEntry(row) => (2, row.fixed, row.tail, [None; 2]),
+            Change::Revocation(row) => (3, row.fixed, row.tail, [None; 2]),
+            Change::BacklogEntry(row) => (4, row.fixed, row.tail, [None; 2]),
         };
 
         let length = u8::try_from(first.len()).expect("list names and fixed columns are short");
-        let until = until.unwrap_or(i64::MIN).to_le_bytes();
+        let period = period.map(|time| time.unwrap_or(i64::MIN).to_le_bytes());
         changes.insert(
             [ordered(at_us), variant.into(), changes.inserts()],
-            &[&[variant, length], &until, first, second],
+            &[&[variant, length], period.as_flattened(), first, second],
         );
     }
 
     /// Decodes an item of [`Chronology::changes`].
     pub(crate) fn read(bytes: &'v [u8]) -> Change<'v> {
-        let (&[variant, length, until @ ..], rest) =
-            bytes.split_first_chunk::<10>().expect("a change has a header");
+        let (&[variant, length], rest) = bytes.split_first_chunk().expect("a change has a header");
+        let (&since, rest) = rest.split_first_chunk().expect("a change has a start");
+        let (&until, rest) = rest.split_first_chunk().expect("a change has an end");
         let (first, second) = rest.split_at(length.into());
-        let until = Some(i64::from_le_bytes(until)).filter(|until| *until != i64::MIN);
+        let time = |bytes| Some(i64::from_le_bytes(bytes)).filter(|time| *time != i64::MIN);
         let text = |bytes: &'v [u8]| str::from_utf8(bytes).expect("a string was written");
 
         match variant {
             0 => Change::Unlist { list: text(first), entry: text(second) },
-            1 => Change::List { list: text(first), entry: text(second), until },
+            1 => Change::List {
+                list: text(first),
+                entry: text(second),
+                since: time(since),
+                until: time(until),
+            },
             2 => Change::LedgerEntry(RowRef { fixed: first, tail: second }),
             3 => Change::Revocation(RowRef { fixed: first, tail: second }),
             _ => Change::BacklogEntry(RowRef { fixed: first, tail: second }),
@@ -280,9 +288,10 @@ impl SharedHistory {
         let writers = Writers::find(snapshot, policies, period, progress)?;
 
         let mut lists = Sorter::new(&snapshot.scratch);
-        visit_listings(snapshot, progress, |Listing { list, entry, at_us, until, decision, removed_us }| {
+        visit_listings(snapshot, progress, |listing| {
+            let Listing { list, entry, at_us, since, until, decision, removed_us } = listing;
             if !writers.contain(at_us, decision) {
-                Change::List { list, entry, until }.insert_into(&mut lists, at_us);
+                Change::List { list, entry, since, until }.insert_into(&mut lists, at_us);
             }
             if let Some(removed_us) = removed_us {
                 Change::Unlist { list, entry }.insert_into(&mut lists, removed_us);
@@ -292,8 +301,12 @@ impl SharedHistory {
         for row in snapshot.snapshots[0].stream_rows(snapshot.tables.table_id(TollgateBacklogEntries::ID)) {
             progress.step()?;
             let period = TollgateBacklogEntriesRef::from(row.row());
-            if !writers.contain(period.at(), period.decision().map(id_of)) {
+            if !writers.contain(period.at(), Some(id_of(period.decision()))) {
                 Change::BacklogEntry(row.row()).insert_into(&mut lists, period.at());
+            }
+            if let Some(removed_us) = period.removed_at() {
+                Change::Unlist { list: period.list(), entry: period.entry() }
+                    .insert_into(&mut lists, removed_us);
             }
         }
 
@@ -366,9 +379,7 @@ impl Writers {
         for row in snapshot.snapshots[0].stream_rows(snapshot.tables.table_id(TollgateBacklogEntries::ID)) {
             progress.step()?;
             let period = TollgateBacklogEntriesRef::from(row.row());
-            if let Some(id) = period.decision() {
-                all.insert(Writers::key(period.at(), id), &[]);
-            }
+            all.insert(Writers::key(period.at(), period.decision()), &[]);
         }
 
         let mut reevaluated = Sorter::new(&snapshot.scratch);
@@ -401,6 +412,8 @@ struct Listing<'v> {
     list: &'v str,
     entry: &'v str,
     at_us: i64,
+    /// The start of an entry that a rule added.
+    since: Option<i64>,
     until: Option<i64>,
     /// The decision that added the entry, or `None` if a user did.
     decision: Option<DecisionId>,
@@ -420,6 +433,7 @@ fn visit_listings(
             list: row.list(),
             entry: row.entry(),
             at_us: row.at(),
+            since: None,
             until: None,
             decision: lists::decision_of(row.author()),
             removed_us: None,
@@ -432,6 +446,7 @@ fn visit_listings(
             list: row.list(),
             entry: row.entry(),
             at_us: row.at(),
+            since: row.since(),
             until: row.until(),
             decision: lists::decision_of(row.author()),
             removed_us: (row.was_removed() == 1).then(|| row.ended_at()),

@@ -183,7 +183,7 @@ impl<'v> History<'v> {
         for row in self.snapshot.snapshots[0].stream_rows(backlog) {
             progress.step()?;
             let row = TollgateBacklogEntriesRef::from(row.row());
-            if row.list() == list && row.decision().is_some() {
+            if row.list() == list && row.was_replaced() == 0 {
                 sink(Entry::list(list, row.entry(), row.at(), Some(Some(row.until()))), row.at())?;
             }
         }

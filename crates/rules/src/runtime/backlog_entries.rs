@@ -1,4 +1,4 @@
-//! The list entries that only a [backlog](super::backlog) reads.
+//! The list entries that only an import backlog reads.
 //!
 //! The table of lists stays in memory, and has one row per entry. A backlog can add any number of entries
 //! that have long expired, and needs the period of an entry that a later event has renewed. Those periods
@@ -14,7 +14,7 @@ use tollgate_procedures::{
     builtin::tables::{Tables, TollgateBacklogEntries, TollgateBacklogEntriesRef},
     transaction::Tx,
 };
-use tollgate_schema::catalog::TableId;
+use tollgate_schema::{catalog::TableId, row::RowRef};
 use tollgate_storage::{Store, key, typed::Access};
 
 /// The index by entry, list and expiry time.
@@ -35,7 +35,10 @@ fn periods<'s>(
         });
 
     let rows = may_exist.then(|| IndexKey::new(entry).text(list).rows(store, table, BY_ENTRY, after_us));
-    rows.into_iter().flatten().map(TollgateBacklogEntriesRef::from)
+    rows.into_iter()
+        .flatten()
+        .map(TollgateBacklogEntriesRef::from)
+        .filter(|period| period.removed_at().is_none())
 }
 
 /// Returns whether one period of an entry has started by `as_of_us`, and ends after `after_us`.
@@ -53,13 +56,30 @@ pub(super) fn add(partitions: &mut Partitions<'_, '_>, row: TollgateBacklogEntri
     Ok(())
 }
 
-/// Deletes all periods of an entry from one partition.
-pub(super) fn remove(tx: &mut Tx<'_>, list: &str, entry: &str) -> Result<(), Abort> {
+/// Ends all periods of an entry in one partition. They remain in the table for replays.
+pub fn remove(tx: &mut Tx<'_>, list: &str, entry: &str) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateBacklogEntries::ID)];
-    let found = periods(tx.store(), table, (list, entry), 0).map(|period| (period.at(), period.until()));
-    for (at_us, until_us) in Vec::from_iter(found) {
-        tx.tollgate_backlog_entries().delete(at_us, list, entry, until_us)?;
+    let removed_at = Some(tx.now_us());
+    let found = periods(tx.store(), table, (list, entry), 0).map(|period| RowRef::from(period).to_buf());
+    for row in Vec::from_iter(found) {
+        tx.tollgate_backlog_entries()
+            .upsert(TollgateBacklogEntries { removed_at, ..fields(row.as_ref()) })?;
     }
 
     Ok(())
+}
+
+/// Returns the fields of a stored period, as they were before any removal.
+pub fn fields(row: RowRef<'_>) -> TollgateBacklogEntries<'_> {
+    let period = TollgateBacklogEntriesRef::from(row);
+    TollgateBacklogEntries {
+        list: period.list(),
+        entry: period.entry(),
+        at: period.at(),
+        since: period.since(),
+        until: period.until(),
+        decision: period.decision(),
+        was_replaced: period.was_replaced(),
+        removed_at: None,
+    }
 }

@@ -18,9 +18,8 @@ use serde::{
 use std::{fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::{
-        imports,
-        tables::{Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateLists, TollgateListsRef},
+    builtin::tables::{
+        Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateLists, TollgateListsRef,
     },
     parameter::ValueError,
     procedure::Procedure,
@@ -40,9 +39,6 @@ pub const ENTRIES_MAX: usize = 10_000;
 /// The TTL of `TOLLGATE_FORMER_ENTRIES`.
 const ARCHIVE_US: i64 = 400 * MICROS_PER_DAY;
 
-/// The time by which the stored clock of an import can lag although the import is up to date.
-const CLOCK_LAG_US: i64 = 20_000_000;
-
 /// The author prefix of entries added by a rule. The decision ID follows it.
 const BY_DECISION: &str = "decision ";
 
@@ -51,17 +47,27 @@ pub fn decision_of(author: Option<&str>) -> Option<DecisionId> {
     parse_id(author?.strip_prefix(BY_DECISION)?)
 }
 
-/// Returns the start and end of an entry that expires.
-fn period_of(row: TollgateListsRef<'_>) -> Option<(i64, i64)> {
-    let (until_us, retained_us) = row.until().zip(row.retained_until())?;
-    Some((until_us - (retained_us - row.at()), until_us))
+/// Returns the author of the entries that a decision adds.
+pub fn author_of(id: &DecisionId) -> String {
+    format!("{BY_DECISION}{}", hex(id))
 }
 
-/// Returns whether an entry covers `as_of_us`. One that no rule has added has no start, because lists are
-/// often loaded after the events that they apply to.
+/// Returns the start and end of an entry that expires. One that no rule has added starts at 0, because lists
+/// are often loaded after the events that they apply to.
+fn period_of(row: TollgateListsRef<'_>) -> Option<(i64, i64)> {
+    let (until_us, retained_us) = row.until().zip(row.retained_until())?;
+    let since_us = decision_of(row.author()).map_or(0, |_| until_us - (retained_us - row.at()));
+    Some((since_us, until_us))
+}
+
+/// Returns the start of an entry that a rule has added.
+fn start_of(row: TollgateListsRef<'_>) -> Option<i64> {
+    decision_of(row.author()).and(period_of(row)).map(|(since_us, _)| since_us)
+}
+
+/// Returns whether an entry covers `as_of_us`.
 pub(super) fn covers(row: TollgateListsRef<'_>, as_of_us: i64) -> bool {
-    let Some((since_us, until_us)) = period_of(row) else { return true };
-    as_of_us < until_us && (has_started(since_us, as_of_us) || decision_of(row.author()).is_none())
+    period_of(row).is_none_or(|(since_us, until_us)| as_of_us < until_us && has_started(since_us, as_of_us))
 }
 
 /// Adds an entry that expires on behalf of a decision, unless it is already listed for at least as long.
@@ -90,39 +96,41 @@ pub(crate) fn add_for_decision(
     }
 
     // Live events do not need this period, so it stays out of memory.
+    let period = TollgateBacklogEntries {
+        list,
+        entry,
+        at,
+        since,
+        until,
+        decision: id,
+        was_replaced: 0,
+        removed_at: None,
+    };
     if is_outlasted || is_backlog && until <= at {
-        let period = TollgateBacklogEntries { list, entry, at, since, until, decision: Some(id) };
         backlog_entries::add(partitions, period)?;
         journal::record_list(partitions.store_mut(0), (list, entry), Some(row.until), at)?;
         return Ok(true);
     }
 
-    // An import that is behind still needs the period that this one replaces.
-    let mut row = row;
-    if let Some(existing) = existing
-        && let Some((old_since, old_until)) = period_of(existing)
-        && let Some(clock_us) = if is_backlog { Some(0) } else { imports::slowest_clock_us(store) }
-        && clock_us < old_until
-    {
-        let old_since = if decision_of(existing.author()).is_some() { old_since } else { 0 };
-        if old_until >= since && clock_us >= since - CLOCK_LAG_US {
-            // Starting earlier is enough for an import that is up to date, and costs no further row.
-            row.retained_until = Some(at + until - old_since.clamp(since - CLOCK_LAG_US, since));
-        } else {
-            let period = TollgateBacklogEntries {
-                list,
-                entry,
-                at,
-                since: old_since,
-                until: old_until,
-                decision: None,
-            };
-            backlog_entries::add(partitions, period)?;
+    // A backlog may still need the period that this one replaces. Merging the two usually saves a row, but
+    // keeps the entry in memory for longer, so a period grows to at most twice the rule's duration.
+    let mut start_us = since;
+    match existing.and_then(period_of) {
+        Some((old_since, old_until)) if old_until >= since && old_since >= since - (until - since) => {
+            start_us = old_since.min(since);
         }
+        Some((since, until)) => {
+            backlog_entries::add(
+                partitions,
+                TollgateBacklogEntries { since, until, was_replaced: 1, ..period },
+            )?;
+        }
+        None => {}
     }
 
-    let author = format!("{BY_DECISION}{}", hex(id));
-    partitions.change_lists(|tx| put_entry(tx, TollgateLists { author: Some(&author), ..row }))?;
+    let author = author_of(id);
+    let row = TollgateLists { author: Some(&author), retained_until: Some(at + until - start_us), ..row };
+    partitions.change_lists(|tx| put_entry(tx, row))?;
     Ok(true)
 }
 
@@ -135,6 +143,7 @@ fn put_entry(tx: &mut Tx<'_>, row: TollgateLists<'_>) -> Result<(), Abort> {
 
     if let Some(until_us) = until {
         let ended_at = until_us.max(at);
+        let since = tx.read().tollgate_lists().get(list, entry).and_then(start_of);
         tx.tollgate_former_entries().upsert(TollgateFormerEntries {
             list,
             entry,
@@ -143,6 +152,7 @@ fn put_entry(tx: &mut Tx<'_>, row: TollgateLists<'_>) -> Result<(), Abort> {
             author,
             ended_at,
             was_removed: 0,
+            since,
         })?;
     }
 
@@ -170,6 +180,7 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
 
     let at = row.at();
     let until = row.until();
+    let since = start_of(row);
     let author = row.author().map(str::to_string);
     let author = author.as_deref();
     let was_removed = is_removed.into();
@@ -182,6 +193,7 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
         author,
         ended_at,
         was_removed,
+        since,
     })?;
 
     Ok(())

@@ -5,7 +5,7 @@
 
 pub mod backfill;
 pub mod backlog;
-mod backlog_entries;
+pub mod backlog_entries;
 pub mod buffers;
 pub mod callee;
 pub mod cases;
