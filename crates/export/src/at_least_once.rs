@@ -18,9 +18,9 @@ use std::time::Duration;
 use tollgate_config::export::ExportConfig;
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Poll timeout while rows are in flight.
+/// Time between polls while rows are in flight.
 const BUSY_POLL: Duration = Duration::from_millis(1);
-/// Poll timeout while there is nothing to send.
+/// Time between polls while there is nothing to send.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 /// Time allowed for delivering in-flight rows at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,11 +115,11 @@ impl AtLeastOnce {
     fn send_loop(&mut self, producer: &Producer, stop: &StopSignal) -> Result<(), ExportError> {
         let mut wait = Duration::ZERO;
         while !stop.is_stopped() {
-            producer.poll(wait);
+            target::poll(producer, wait);
             self.process_reports(&producer.context().take_reports())?;
             if let Some((code, _)) = producer.client().fatal_error() {
                 // Prefer the delivery report of the failing row, which has a more specific error.
-                producer.poll(IDLE_POLL);
+                target::poll(producer, IDLE_POLL);
                 self.process_reports(&producer.context().take_reports())?;
                 return Err(ExportError::Kafka {
                     operation: "sending rows",

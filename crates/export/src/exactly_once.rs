@@ -27,9 +27,7 @@ use tollgate_sys::{clock, stop::StopSignal};
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of rows after which a transaction is committed.
 const COMMIT_ROWS: usize = WINDOW_ROWS;
-/// Poll timeout during a transaction.
-const BUSY_POLL: Duration = Duration::from_millis(1);
-/// Poll timeout while there is nothing to send.
+/// Time between polls while there is nothing to send.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 /// The delivery tag of a checkpoint record.
 const CHECKPOINT_TAG: usize = usize::MAX;
@@ -186,7 +184,7 @@ impl ExactlyOnce {
             if self.partition_export.wants_rows(&self.caller) {
                 return Ok(true);
             }
-            producer.poll(IDLE_POLL);
+            target::poll(producer, IDLE_POLL);
         }
 
         Ok(false)
@@ -241,7 +239,7 @@ impl ExactlyOnce {
                 has_read = self.partition_export.progress.next() > before;
             }
 
-            producer.poll(if has_read { Duration::ZERO } else { BUSY_POLL });
+            target::poll(producer, if has_read { Duration::ZERO } else { IDLE_POLL });
             self.check_deliveries(producer)?;
 
             let rows = self.partition_export.progress.in_flight_rows();
@@ -352,7 +350,7 @@ impl ExactlyOnce {
         producer.purge(PurgeConfig::default().queue().inflight());
         let deadline = clock::now() + REQUEST_TIMEOUT;
         while producer.in_flight_count() > 0 && clock::now() < deadline {
-            producer.poll(BUSY_POLL);
+            target::poll(producer, IDLE_POLL);
         }
 
         let aborted = producer.abort_transaction(REQUEST_TIMEOUT);

@@ -9,9 +9,13 @@ use rdkafka::{
     config::{FromClientConfigAndContext, RDKafkaLogLevel},
     error::{KafkaError, RDKafkaErrorCode as Code},
     message::DeliveryResult,
-    producer::{BaseProducer, ProducerContext},
+    producer::{BaseProducer, Producer as _, ProducerContext},
 };
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
 use tollgate_config::export::ExportConfig;
 
 /// Timeout for a request to the target. It is short because shutdown waits for running requests.
@@ -26,6 +30,8 @@ pub(crate) const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
 pub(crate) struct DeliveryContext {
     reports: Mutex<Vec<DeliveryReport>>,
     last_error: Mutex<Option<String>>,
+    /// The number of callbacks so far, which tells whether a poll handled an event.
+    callbacks: AtomicU64,
 }
 
 /// The delivery result of a row: the tag it was sent with, and the error, if any.
@@ -51,12 +57,14 @@ impl ClientContext for DeliveryContext {
     fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
         // Debug level is enough, because important events also reach the error callback.
         tracing::debug!(target: "librdkafka", facility, "{message}");
+        self.callbacks.fetch_add(1, Relaxed);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(target: "librdkafka", "{error}: {reason}");
         let text = if reason.is_empty() { error.to_string() } else { reason.to_string() };
         *self.last_error.lock() = Some(text);
+        self.callbacks.fetch_add(1, Relaxed);
     }
 }
 
@@ -69,11 +77,32 @@ impl ProducerContext for DeliveryContext {
             Err((error, _)) => Some(error.rdkafka_error_code().unwrap_or(Code::Fail)),
         };
         self.reports.lock().push(DeliveryReport { tag, failure });
+        self.callbacks.fetch_add(1, Relaxed);
     }
 }
 
 /// A producer that collects its delivery reports.
 pub(crate) type Producer = BaseProducer<DeliveryContext>;
+
+/// Sleeps for `wait`, and then collects the producer's pending delivery reports and errors.
+///
+/// `BaseProducer::poll` can also wait, but it spins for up to a millisecond before its timeout.
+#[expect(clippy::disallowed_methods, reason = "a poll without a timeout does not spin")]
+pub(crate) fn poll(producer: &Producer, wait: Duration) {
+    if !wait.is_zero() {
+        thread::park_timeout(wait);
+    }
+
+    // A poll without a timeout handles at most one event.
+    let callbacks = &producer.context().callbacks;
+    loop {
+        let before = callbacks.load(Relaxed);
+        producer.poll(Duration::ZERO);
+        if callbacks.load(Relaxed) == before {
+            return;
+        }
+    }
+}
 
 /// Returns the configuration shared by all clients of an export.
 pub(crate) fn config(export: &ExportConfig) -> ClientConfig {
@@ -190,7 +219,37 @@ pub(crate) fn partition_count<C: ClientContext>(client: &Client<C>, topic: &str)
 mod tests {
     use super::*;
     use client_properties::has_openssl;
+    use rdkafka::producer::{BaseRecord, PurgeConfig};
     use tollgate_config::Config;
+    use tollgate_sys::clock;
+
+    #[test]
+    fn poll_sleeps_instead_of_spinning() {
+        const POLLS: u32 = 200;
+        const WAIT: Duration = Duration::from_millis(1);
+
+        let producer = producer(&ClientConfig::new()).unwrap();
+        let before = clock::thread_time();
+        for _ in 0..POLLS {
+            poll(&producer, WAIT);
+        }
+
+        let cpu_time = clock::thread_time() - before;
+        assert!(cpu_time < POLLS * WAIT / 3, "{cpu_time:?}");
+    }
+
+    #[test]
+    fn poll_collects_all_pending_reports() {
+        // The reports of each topic are a separate event.
+        let producer = producer(&ClientConfig::new()).unwrap();
+        for (tag, topic) in ["a", "b", "c"].into_iter().enumerate() {
+            producer.send(BaseRecord::<(), _, _>::with_opaque_to(topic, tag).payload("row")).unwrap();
+        }
+        producer.purge(PurgeConfig::default().queue());
+
+        poll(&producer, Duration::ZERO);
+        assert_eq!(producer.context().take_reports().len(), 3);
+    }
 
     #[test]
     fn properties_are_validated_by_librdkafka() {
