@@ -113,8 +113,9 @@ impl Directory {
             Ok(lock) => lock,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 bail!(
-                    "{shown} is locked by a node or another `tollgate backup`; wait for it to finish, or kill \
-                     it if it has stopped responding"
+                    "{shown} is locked by a node or another `tollgate backup`; if a running node backs up \
+                     there, use a different directory; otherwise wait for the process to finish, or kill it \
+                     if it has stopped responding"
                 )
             }
             Err(error) => return Err(error).with_context(|| format!("cannot lock {shown}")),
