@@ -32,7 +32,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// The files that ship with the server, and their destinations under `share`.
-const SHARED_FILES: [(&str, &str); 10] = [
+const SHARED_FILES: [(&str, &str); 12] = [
     ("procedures/packs", "tollgate/packs"),
     ("crates/config/src/sample.toml", "tollgate/sample.toml"),
     ("packaging/monitoring/board.json", "tollgate/monitoring/board.json"),
@@ -40,6 +40,8 @@ const SHARED_FILES: [(&str, &str); 10] = [
     ("packaging/monitoring/rules.yaml", "tollgate/monitoring/rules.yaml"),
     ("docs", "doc/tollgate/docs"),
     ("README.md", "doc/tollgate/README.md"),
+    ("bench/RESULTS.md", "doc/tollgate/bench/RESULTS.md"),
+    ("examples/checkout", "doc/tollgate/examples/checkout"),
     ("CHANGELOG.md", "doc/tollgate/CHANGELOG.md"),
     ("SECURITY.md", "doc/tollgate/SECURITY.md"),
     ("LICENSE", "doc/tollgate/copyright"),
