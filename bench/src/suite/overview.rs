@@ -12,11 +12,12 @@ pub(super) const TITLES: [&str; 4] =
     ["Transit taps", "Checkouts with three entities", "Fresh node", "Mature node"];
 
 /// The label of each system, and its contender in the tap and checkout benchmarks.
-const SYSTEMS: [(&str, [Option<&str>; 2]); 5] = [
+const SYSTEMS: [(&str, [Option<&str>; 2]); 6] = [
     ("Tollgate", [Some("tollgate"), Some("tollgate")]),
     ("Aeron Cluster", [Some("aeron"), None]),
     ("Redis, not durable", [Some("redis"), None]),
     ("Redis, fsync", [Some("redis-always"), Some("redis")]),
+    ("Redis, fsync, HTTP", [None, Some("redis-http")]),
     ("PostgreSQL", [Some("postgres"), Some("postgres")]),
 ];
 
@@ -239,6 +240,7 @@ mod tests {
             "| Aeron Cluster | 20,000 |  | 20 |  |",
             "| Redis, not durable | 30,000 |  | 30 |  |",
             "| Redis, fsync | 40,000 | 2,000 | 40 | 2 |",
+            "| Redis, fsync, HTTP |  | 3,000 |  | 3 |",
             "| PostgreSQL | 50,100 | 4,000 | 50 | 4 |",
             "",
             "| Tollgate node | CPU µs, 4,000 checkouts/s | p99 ms, 4,000 checkouts/s |",
@@ -252,7 +254,7 @@ mod tests {
 
         // There is a bar for each figure, and the longest one in each of the six panels has the full width.
         let svg = overview.to_svg();
-        assert_eq!(svg.matches("<rect y=").count(), 20);
+        assert_eq!(svg.matches("<rect y=").count(), 22);
         assert_eq!(svg.matches("width='180.0'").count(), 6);
     }
 
