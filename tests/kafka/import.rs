@@ -382,6 +382,40 @@ fn live_renewal_does_not_hide_a_list_entry_from_a_late_record() {
 }
 
 #[test]
+fn replay_of_another_pack_knows_when_a_list_entry_started() {
+    const VISITS: &str = r#"
+        policy = "visit"
+        event = { table = "visits", time = "at", id = "id", label = "label", time_mode = "event" }
+        entities = { visitor = "card" }
+        lists = { blocked = "card" }
+        otherwise = { action = "PASS" }
+        rule = [{ name = "listed", when = "card in lists.blocked", action = "LISTED" }]"#;
+
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'"), ("visits", "policy = 'gate.visit'")]);
+    setup.server.restart();
+    setup.deploy(LASTING);
+
+    // The entry is still active, so it is in the table of lists.
+    let listed_ms = now_ms() - HOUR_MS / 6;
+    setup.send("pays", 0, listed_ms, ("", payment(1, 1, 2, listed_ms)));
+    setup.source.flush();
+    wait_for_offsets(&setup.server, "pays", 1);
+
+    for (id, at_ms) in [(1, listed_ms - 60_000), (2, listed_ms + 60_000)] {
+        setup.send("visits", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
+    }
+    setup.source.flush();
+
+    let schema = SCHEMA.replace("pays", "visits").replace("by_", "visits_by_").replace("tags", "visitors");
+    let pack = json!({ "files": { "schema.sql": schema, "visit.toml": VISITS } });
+    setup.server.post_ok("/api/v1/packs/gate", &pack);
+    wait_for_offsets(&setup.server, "visits", 2);
+
+    assert_eq!(setup.rows("SELECT action FROM visits ORDER BY id"), ["PASS", "LISTED"]);
+    run_cli(&setup.server, &["rules", "verify", "gate"]);
+}
+
+#[test]
 fn entries_of_a_backlog_survive_repartitioning_until_they_are_erased() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     let start_ms = now_ms() - HOUR_MS;
