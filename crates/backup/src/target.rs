@@ -252,7 +252,7 @@ mod tests {
         let path = temporary.path().join("new/backups");
         let directory = Directory::open_for_write(&path).unwrap();
         let error = Directory::open_for_write(&path).err().unwrap().to_string();
-        assert!(error.contains("wait for it"), "{error}");
+        assert!(error.contains("wait for the process"), "{error}");
 
         directory.put("pieces/a", b"first").unwrap();
         directory.put("pieces/b", b"").unwrap();

@@ -130,7 +130,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
 mod tests {
     use super::*;
 
-    const ENCODED: &[u8] = b"\x10\x04\0\0\0\0\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
+    const ENCODED: &[u8] = b"\x11\x04\0\0\0\0\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
 
     #[test]
     fn round_matches_golden_bytes_and_round_trips() {
@@ -154,7 +154,7 @@ mod tests {
     fn receipts_precede_blocks() {
         let header = |receipts: &[u8]| RoundWriter::new(4, 0, receipts).finish();
         assert_eq!(header(b""), ENCODED[..7]);
-        assert_eq!(header(b"xyz"), b"\x10\x04\0\x03\0\0\0xyz"[..]);
+        assert_eq!(header(b"xyz"), b"\x11\x04\0\x03\0\0\0xyz"[..]);
 
         let round = Bytes::from([&header(b"xyz")[..], &ENCODED[7..]].concat());
         assert_eq!(receipts(&round), b"xyz");
