@@ -8,6 +8,7 @@ use crate::{
     compat::{documentation, tools},
     support::programs,
 };
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use std::{
     fs,
@@ -16,6 +17,9 @@ use std::{
     process::Command,
 };
 use tempfile::TempDir;
+
+/// Held while a cluster demo runs. It picks its ports by its process ID, which is 1 in every test system.
+static CLUSTER_PORTS: Mutex<()> = Mutex::new(());
 
 const USER: &str = "1000";
 const HOME: &str = "/srv/ann";
@@ -94,7 +98,10 @@ impl System {
         let payments = demo("payments --history-days 1 --rate 50");
         assert!(payments["failed"] == 0 && payments["answered"].as_u64() > Some(0), "{payments}");
 
-        let cluster = demo("--nodes 3 --cards 100 --rate 300");
+        let cluster = {
+            let _ports = CLUSTER_PORTS.lock();
+            demo("--nodes 3 --cards 100 --rate 300")
+        };
         assert!(
             cluster["found"] == cluster["acknowledged"] && cluster["found"].as_u64() > Some(0),
             "{cluster}"
