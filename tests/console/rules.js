@@ -102,6 +102,8 @@ const checks = {
     await row(page, /^hal-1 .* chargeback PASS → BLOCK/);
     await checkAppearance(page, "rule-form");
     await write(page, page.getByLabel("More than"), "2");
+    // The server runs one backtest at a time, and the release page starts another.
+    await shown(page, /^1 hit \(25%\) in 4 events/);
     await saveRule(page, "device_velocity");
     await link(page, "Review and release").click();
     await button(page, "Deploy…").click();

@@ -27,9 +27,6 @@ const [screenshotDirectory, program] = process.argv.slice(2).map((provided) => p
 /** The default is generous because the machine may be heavily loaded. */
 const TIMEOUT_MS = Number(process.env.PATIENCE_MS ?? 180_000);
 
-/** The browser's message for a backtest that has to wait for the previous one. The console retries it. */
-const BUSY_BACKTEST = /status of 503 .*\/backtest\)$/;
-
 /** Flags that disable Chromium's background network traffic. */
 const QUIET = [
   "--disable-quic",
@@ -79,8 +76,7 @@ async function open(address, { now, prepare, ...options } = {}) {
   await prepare?.(page);
   await page.goto(address);
   const close = async (expected = []) => {
-    const isExpected = (text) => BUSY_BACKTEST.test(text) || expected.some((part) => text.includes(part));
-    const unexpected = errors.filter((text) => !isExpected(text));
+    const unexpected = errors.filter((text) => !expected.some((part) => text.includes(part)));
     assert.deepEqual(unexpected, [], address);
     await context.close();
   };
