@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json, json};
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 use tollgate_api_http::streams::{StreamColumn, StreamInfo, StreamList};
 use tollgate_client::http;
 use tollgate_schema::suggest::did_you_mean;
@@ -86,53 +86,57 @@ impl Tail {
         let listed: StreamList = self.get("/api/v1/streams")?;
         let stream = find(&listed, &self.name)?;
         let partitions = partitions(stream, self.partition)?;
-        let mut next: Vec<(u16, u64)> =
-            partitions.into_iter().map(|partition| (partition, self.from)).collect();
 
+        // A busy stream can grow faster than it is printed, so the end of each pass is fixed in advance.
+        let mut offsets = vec![self.from; partitions.len()];
+        let mut ends = ends_of(stream);
         loop {
             let mut rows = 0;
-            for (partition, offset) in &mut next {
-                rows += self.print_from(stream, *partition, offset, &stop)?;
+            for (partition, offset) in partitions.iter().zip(&mut offsets) {
+                let end = ends.get(partition).copied().unwrap_or(0);
+                rows += self.print_until(stream, *partition, offset, end, &stop)?;
             }
 
-            let done = !self.follow && rows == 0;
-            if done || stop.is_stopped() || (rows == 0 && stop.wait_until(clock::now() + POLL_INTERVAL)) {
+            let is_done = !self.follow || stop.is_stopped();
+            if is_done || (rows == 0 && stop.wait_until(clock::now() + POLL_INTERVAL)) {
                 return Ok(ExitCode::SUCCESS);
             }
+
+            ends = ends_of(find(&self.get("/api/v1/streams")?, &self.name)?);
         }
     }
 
-    /// Prints a partition's rows from `offset` to the current end and advances `offset`. Returns the row
-    /// count.
-    fn print_from(
+    /// Prints a partition's rows from `offset` until `end` and advances `offset`. Returns the row count.
+    fn print_until(
         &self,
         stream: &StreamInfo,
         partition: u16,
         offset: &mut u64,
+        end: u64,
         stop: &StopSignal,
     ) -> Result<usize> {
         let mut printed = 0;
-        while !stop.is_stopped() {
+        while *offset < end && !stop.is_stopped() {
             let path = format!(
                 "{}?partition={partition}&offset={offset}&limit={PAGE_ROWS}",
                 super::rules::api::path(&["streams", &stream.name])
             );
             let page: Page = self.get(&path)?;
 
-            for row in &page.rows {
+            for row in page.rows.iter().take_while(|row| row.offset < end) {
                 if self.json {
                     print_json(&row.json(partition))?;
                 } else {
                     print_line(&row.text(partition, stream))?;
                 }
+                printed += 1;
             }
 
-            printed += page.rows.len();
             if page.rows.is_empty() || page.next_offset <= *offset {
                 break;
             }
 
-            *offset = page.next_offset;
+            *offset = page.next_offset.min(end);
         }
 
         Ok(printed)
@@ -158,6 +162,11 @@ fn find<'a>(listed: &'a StreamList, name: &str) -> Result<&'a StreamInfo> {
             hint => format!("unknown stream {name}{hint}"),
         }
     })
+}
+
+/// Returns the offset after the last row of each partition.
+fn ends_of(stream: &StreamInfo) -> BTreeMap<u16, u64> {
+    stream.partitions.iter().map(|known| (known.partition, known.next_offset.cast_unsigned())).collect()
 }
 
 /// Returns the requested partition, or all partitions if none was requested.

@@ -440,3 +440,38 @@ fn log(fixture: &Fixture) {
     let inspected = run(fixture.directory.path(), &["log", "inspect", data, "--records"]);
     assert!(inspected.code == 0 && inspected.out.contains("round, "), "{inspected:?}");
 }
+
+#[test]
+fn tail_ends_although_the_stream_grows_faster_than_it_is_read() {
+    const REQUESTS_MAX: usize = 20;
+
+    // The stream has two rows when it is listed, and three more whenever it is read.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for mut socket in listener.incoming().flatten().take(REQUESTS_MAX) {
+            let lines = BufReader::new(&socket).lines().map(Result::unwrap);
+            let request = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            let offset = request[0].split(['&', '=']).skip_while(|word| *word != "offset").nth(1);
+
+            let body = match offset.map(|offset| offset.parse::<u64>().unwrap()) {
+                None => {
+                    let partitions = [json!({ "partition": 0, "first_offset": 0, "next_offset": 2 })];
+                    json!({ "streams": [{ "name": "FRAUD", "key": [], "columns": [], "partitions": partitions }] })
+                }
+                Some(first) => {
+                    let row = |offset| json!({ "offset": offset, "timestamp_us": 0, "values": {} });
+                    json!({ "rows": Vec::from_iter((first..first + 3).map(row)), "next_offset": first + 3 })
+                }
+            };
+
+            let body = body.to_string();
+            let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
+            write!(socket, "HTTP/1.1 200 OK\r\n{headers}\r\n\r\n{body}").unwrap();
+        }
+    });
+
+    let directory = tempfile::tempdir().unwrap();
+    let outcome = run(directory.path(), &["stream", "tail", "fraud", "--url", &address]);
+    assert_eq!((outcome.code, outcome.out.lines().count()), (0, 2), "{outcome:?}");
+}
