@@ -44,6 +44,11 @@ pub fn read(directory: &Path) -> Result<PackDef> {
             continue;
         }
 
+        ensure!(
+            file != "tollgate.toml",
+            "{display_path} contains the server's tollgate.toml; move the pack to a directory of its own"
+        );
+
         bytes += fs::metadata(&path)?.len();
         ensure!(bytes < DDL_BYTES_MAX as u64, "pack {display_path} is larger than {DDL_BYTES_MAX} bytes");
 
@@ -126,6 +131,17 @@ mod tests {
         let pack = read(&directory).unwrap();
         assert_eq!(pack.name, "my_shop");
         assert_eq!(pack.files, ["a.csv", "b.toml"].map(|name| (name.to_string(), name.to_string())));
+    }
+
+    #[test]
+    fn rejects_the_directory_of_a_server() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("shop");
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("tollgate.toml"), "partitions = 4").unwrap();
+
+        let error = read(&directory).unwrap_err().to_string();
+        assert!(error.ends_with("move the pack to a directory of its own"), "{error}");
     }
 
     #[test]
