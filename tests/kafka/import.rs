@@ -449,12 +449,43 @@ fn removal_from_a_list_ends_the_entry_of_a_backlog() {
     setup.server.restart();
     setup.deploy(LASTING);
     wait_for_offsets(&setup.server, "pays", 3);
-    run_cli(&setup.server, &["rules", "edit-list", "blocked", "2", "--remove"]);
+    let printed = run_cli(&setup.server, &["rules", "edit-list", "blocked", "2", "--remove"]);
+    assert!(printed.contains("1 removed"), "{printed}");
 
     setup.send_rounds(start_ms, 1..2, 3, false);
     wait_for_offsets(&setup.server, "pays", 6);
     assert_eq!(setup.rows("SELECT action FROM pays WHERE card = 2 ORDER BY id"), ["PASS", "PASS"]);
     run_cli(&setup.server, &["rules", "verify", "shop"]);
+}
+
+#[test]
+fn start_or_seek_before_the_expiry_of_a_list_entry_is_reported() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.start();
+    run_cli(&setup.server, &["import", "pause", "pays"]);
+
+    let entry = json!({ "entry": "1", "until": iso((start_ms + HOUR_MS / 2) * 1000) });
+    setup.server.post_ok("/api/v1/lists/blocked", &json!({ "put": [entry] }));
+    for (id, at_ms) in [(1, start_ms), (2, start_ms + HOUR_MS * 3 / 4)] {
+        setup.send("pays", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
+    }
+    setup.source.flush();
+
+    let resume = || {
+        run_cli(&setup.server, &["import", "resume", "pays"]);
+        wait_for_offsets(&setup.server, "pays", 2);
+        wait_for_state(&setup.server, "pays", "running")
+    };
+    let warning = resume();
+    assert!(warning.contains("may miss list entries that have expired since then (blocked)"), "{warning}");
+
+    for (offset, expected) in [("1", ""), ("0", warning.as_str())] {
+        run_cli(&setup.server, &["import", "pause", "pays"]);
+        run_cli(&setup.server, &["import", "seek", "pays", "--partition", "0", "--offset", offset]);
+        wait_for(&setup.server, "pays", |status| status["lag_records"].as_i64() > Some(0));
+        assert_eq!(resume(), expected);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::{
     Import, ImportError,
     merge::{Merge, Polled},
     native,
-    order::Lateness,
+    order::{Lateness, UNKNOWN_US},
     source::{self, Errors},
     target::{HOME, Target},
 };
@@ -37,6 +37,8 @@ use tollgate_procedures::{
     builtin::imports::{self, ImportAdvance, PartitionOffset, StoredImport},
     system_call::{Message as _, SystemCall},
 };
+use tollgate_rules::runtime::{backlog::BACKLOG_AGE_US, lists::ListExpiries};
+use tollgate_schema::timestamp;
 use tollgate_services::records::{SourceRecord, UnknownSchema, encode_header};
 use tollgate_sys::clock;
 
@@ -75,6 +77,8 @@ pub(crate) struct Reader {
     lateness: Lateness,
     /// The latest timestamp that has been applied.
     newest_ms: i64,
+    /// The time that expiry may have reached before this reader started. It is `None` once it is checked.
+    expired_until_us: Option<i64>,
 }
 
 impl Reader {
@@ -84,6 +88,7 @@ impl Reader {
         stored: StoredImport,
         batch_records_max: usize,
     ) -> Result<Reader, ImportError> {
+        let held_us = stored.clock_us.filter(|clock_us| *clock_us != UNKNOWN_US);
         Ok(Reader {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
             target: Target::new(&import.config, import.router.registry())?,
@@ -93,6 +98,7 @@ impl Reader {
             open_transactions: BTreeMap::new(),
             lateness: Lateness::default(),
             newest_ms: 0,
+            expired_until_us: Some(held_us.unwrap_or_else(clock::wall_us)),
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -121,6 +127,7 @@ impl Reader {
             let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
+            self.check_expired_entries(&batches, merge.clock_ms(now_ms))?;
             self.apply(&batches)?;
             self.check_order(&batches);
             if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
@@ -144,6 +151,46 @@ impl Reader {
             if batches.is_empty() {
                 thread::park_timeout(IDLE_INTERVAL);
             }
+        }
+
+        Ok(())
+    }
+
+    /// Warns if the first records predate the expiry of list entries. Expiry waits for a running import, but
+    /// cannot foresee a new one or a seek.
+    fn check_expired_entries(
+        &mut self,
+        batches: &[Vec<Record<'_>>],
+        clock_ms: i64,
+    ) -> Result<(), ImportError> {
+        let Some(expired_until_us) = self.expired_until_us else { return Ok(()) };
+
+        // The clock covers records that are still waiting. Once it is stored, no later reader could tell.
+        let timestamps_ms = batches.iter().flatten().map(|(_, timestamp_ms)| *timestamp_ms);
+        let times_us = timestamps_ms.chain([clock_ms]).map(|time_ms| time_ms * 1000);
+        let oldest_us = times_us.filter(|time_us| *time_us != UNKNOWN_US).min();
+        let Some(since_us) = oldest_us.filter(|time_us| *time_us < expired_until_us - BACKLOG_AGE_US) else {
+            self.expired_until_us.take_if(|_| !batches.is_empty());
+            return Ok(());
+        };
+        self.expired_until_us = None;
+
+        let registry = self.import.router.registry();
+        let targets = self.import.clocks.targets(&self.import.config.name, &registry);
+        let policies = targets.iter().flat_map(|policy| policy.with_follow_ups());
+        let uses = policies.flat_map(|policy| &policy.sources.lists);
+        let lists = Vec::from_iter(BTreeSet::from_iter(uses.map(|list| list.name.clone())));
+        if lists.is_empty() {
+            return Ok(());
+        }
+
+        let names = lists.join(", ");
+        if self.runtime.block_on(self.import.call(ListExpiries { lists, since_us }))? {
+            self.import.warn(format!(
+                "its records go back to {}, and their decisions may miss list entries that have expired since \
+                 then ({names}); if that matters, pause the import, and seek to a later time",
+                timestamp::iso(since_us)
+            ));
         }
 
         Ok(())

@@ -42,6 +42,8 @@ message! {
         is_paused: bool,
         /// The time of the last [`ImportClockSet`], or `None` if expiry does not wait for the import.
         clock_set_us: Option<i64>,
+        /// The time that it recorded.
+        clock_us: Option<i64>,
         /// `None` until the import has reached the brokers.
         topic: Option<SourceTopic>,
         /// The offsets in partition order.
@@ -107,9 +109,17 @@ pub(super) fn procedures() -> Vec<Procedure> {
 
 fn read(tx: &Tx<'_>, name: &str) -> StoredImport {
     let tables = tx.read();
-    let clock_set_us = tables.tollgate_import_clocks().get(name).map(|row| row.at());
+    let clock = tables.tollgate_import_clocks().get(name);
+    let (clock_set_us, clock_us) = clock.map(|row| (row.at(), row.clock())).unzip();
     let Some(row) = tables.tollgate_imports().get(name) else {
-        return StoredImport { epoch: 0, is_paused: false, clock_set_us, topic: None, offsets: Vec::new() };
+        return StoredImport {
+            epoch: 0,
+            is_paused: false,
+            clock_set_us,
+            clock_us,
+            topic: None,
+            offsets: Vec::new(),
+        };
     };
 
     let rows = tables.tollgate_import_offsets().scan().filter(|row| row.name() == name);
@@ -119,7 +129,7 @@ fn read(tx: &Tx<'_>, name: &str) -> StoredImport {
 
     let id = row.topic_id().try_into().unwrap_or_default();
     let topic = (!row.topic().is_empty()).then(|| SourceTopic { name: row.topic().to_string(), id });
-    StoredImport { epoch: row.epoch(), is_paused: row.is_paused(), clock_set_us, topic, offsets }
+    StoredImport { epoch: row.epoch(), is_paused: row.is_paused(), clock_set_us, clock_us, topic, offsets }
 }
 
 fn update(tx: &mut Tx<'_>, call: ImportUpdate) -> Result<Option<StoredImport>, Abort> {

@@ -56,6 +56,12 @@ pub(super) fn add(partitions: &mut Partitions<'_, '_>, row: TollgateBacklogEntri
     Ok(())
 }
 
+/// Returns whether an entry has a period that has not been removed.
+pub(super) fn exists(tx: &Tx<'_>, list: &str, entry: &str) -> bool {
+    let table = tx.tables()[usize::from(TollgateBacklogEntries::ID)];
+    periods(tx.store(), table, (list, entry), 0).next().is_some()
+}
+
 /// Ends all periods of an entry in one partition. They remain in the table for replays.
 pub fn remove(tx: &mut Tx<'_>, list: &str, entry: &str) -> Result<(), Abort> {
     let table = tx.tables()[usize::from(TollgateBacklogEntries::ID)];

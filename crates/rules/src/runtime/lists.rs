@@ -15,11 +15,12 @@ use serde::{
     Serialize,
     de::{Deserialize, Deserializer, Visitor},
 };
-use std::{fmt, ops::Bound};
+use std::{collections::BTreeSet, fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
-        Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateLists, TollgateListsRef,
+        Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLists,
+        TollgateListsRef,
     },
     parameter::ValueError,
     procedure::Procedure,
@@ -277,12 +278,21 @@ system_call! {
     ListNames("@Lists") -> Vec<String> {}
 }
 
+system_call! {
+    /// Returns whether an entry of one of `lists` may have expired since `since_us`. It runs in partition 0.
+    ListExpiries("@ListExpiries") -> bool {
+        lists: Vec<String>,
+        since_us: i64,
+    }
+}
+
 /// Returns the system procedures that change and read lists.
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system_multi(change),
         Procedure::system(read).read_only(),
         Procedure::system(names).read_only(),
+        Procedure::system(may_have_expired).read_only(),
     ]
 }
 
@@ -355,6 +365,13 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
 
 /// Applies a [`ListChange`].
 pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
+    let first = tx.partition(0);
+    let is_only_in_backlog = |entry: &&String| {
+        first.read().tollgate_lists().get(&call.list, entry).is_none()
+            && backlog_entries::exists(&first, &call.list, entry)
+    };
+    let only_in_backlog = BTreeSet::from_iter(call.remove.iter().filter(is_only_in_backlog)).len();
+
     // A user's change overrides the entries of rules, also in a backlog. A permanent entry covers them.
     let expiring = call.put.iter().filter(|put| put.until_us.is_some()).map(|put| &put.entry);
     for partition in 0..tx.partitions() {
@@ -364,7 +381,8 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
         }
     }
 
-    tx.everywhere(|tx| Ok(change_entries(tx, call)))?
+    let removed = tx.everywhere(|tx| Ok(change_entries(tx, call)))??;
+    Ok(removed + only_in_backlog as i64)
 }
 
 fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange) -> Result<i64, Abort> {
@@ -454,6 +472,23 @@ fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
     let next = |name: &String| first(Bound::Excluded(&IndexKey::new(name).into_bytes()));
     let names = std::iter::successors(first(Bound::Unbounded), next).collect();
     Ok(names)
+}
+
+fn may_have_expired(tx: &mut Tx<'_>, ListExpiries { lists, since_us }: ListExpiries) -> Result<bool, Abort> {
+    /// The number of archived entries after which the search gives up, because it blocks the partition.
+    const ROWS_MAX: usize = 1_000;
+
+    let now_us = tx.now_us();
+    let has_expired = |row: TollgateFormerEntriesRef<'_>| {
+        row.was_removed() == 0
+            && row.until().is_some_and(|until_us| since_us < until_us && until_us <= now_us)
+            && lists.iter().any(|list| list == row.list())
+    };
+
+    let table = tx.tables()[usize::from(TollgateFormerEntries::ID)];
+    let mut rows = tx.store().stream_rows(table);
+    let is_found = rows.by_ref().take(ROWS_MAX).any(|row| has_expired(row.row().into()));
+    Ok(is_found || rows.next().is_some())
 }
 
 /// Returns a function that converts an entry to the canonical form that rules look up, or fails if the entry
