@@ -277,6 +277,18 @@ impl Setup {
         run_cli(&self.server, &["rules", "verify", "shop"]);
     }
 
+    /// Adds card 1 to the list.
+    fn list_until(&self, end_ms: i64) {
+        let entry = json!({ "entry": "1", "until": iso(end_ms * 1000) });
+        self.server.post_ok("/api/v1/lists/blocked", &json!({ "put": [entry] }));
+    }
+
+    /// Sends a payment of card 1.
+    fn send_payment(&self, id: i64, at_ms: i64) {
+        self.send("pays", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
+        self.source.flush();
+    }
+
     /// Waits until expiry has removed the rows that are due by the server's clock.
     fn await_expiry(&self) {
         self.server.volt_sql("CREATE TABLE probe (at TIMESTAMP NOT NULL) USING TTL 1 SECONDS ON COLUMN at");
@@ -459,33 +471,47 @@ fn removal_from_a_list_ends_the_entry_of_a_backlog() {
 }
 
 #[test]
-fn start_or_seek_before_the_expiry_of_a_list_entry_is_reported() {
+fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     let start_ms = now_ms() - HOUR_MS;
+    let end_ms = start_ms + HOUR_MS / 2;
     setup.start();
+    setup.list_until(end_ms);
+    let is_deleted = || table_status(&setup.server, "TOLLGATE_LISTS", "rows") == Some(1);
+    wait::until_true(is_deleted).expect("only the marker of the list remains");
+
+    let is_reported = |status: &Json| status["error"].to_string().contains("already expired (blocked)");
+    setup.send_payment(1, start_ms);
+    wait_for(&setup.server, "pays", is_reported);
+
     run_cli(&setup.server, &["import", "pause", "pays"]);
+    run_cli(&setup.server, &["import", "seek", "pays", "--to", "earliest"]);
+    wait_for(&setup.server, "pays", |status| status["lag_records"] == 1 && is_reported(status));
 
-    let entry = json!({ "entry": "1", "until": iso((start_ms + HOUR_MS / 2) * 1000) });
-    setup.server.post_ok("/api/v1/lists/blocked", &json!({ "put": [entry] }));
-    for (id, at_ms) in [(1, start_ms), (2, start_ms + HOUR_MS * 3 / 4)] {
-        setup.send("pays", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
-    }
-    setup.source.flush();
+    // The import has now gone back in time, which a restart must not hide.
+    setup.server.restart();
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    wait_for(&setup.server, "pays", is_reported);
 
-    let resume = || {
-        run_cli(&setup.server, &["import", "resume", "pays"]);
-        wait_for_offsets(&setup.server, "pays", 2);
-        wait_for_state(&setup.server, "pays", "running")
-    };
-    let warning = resume();
-    assert!(warning.contains("may miss list entries that have expired since then (blocked)"), "{warning}");
+    run_cli(&setup.server, &["import", "resume", "pays"]);
+    setup.send_payment(2, end_ms + 1);
+    let status = wait_for_offsets(&setup.server, "pays", 2);
+    assert!(!is_reported(&status), "{status}");
+}
 
-    for (offset, expected) in [("1", ""), ("0", warning.as_str())] {
-        run_cli(&setup.server, &["import", "pause", "pays"]);
-        run_cli(&setup.server, &["import", "seek", "pays", "--partition", "0", "--offset", offset]);
-        wait_for(&setup.server, "pays", |status| status["lag_records"].as_i64() > Some(0));
-        assert_eq!(resume(), expected);
-    }
+#[test]
+fn late_record_sees_a_list_entry_that_has_just_expired() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.start();
+    wait_for(&setup.server, "pays", |status| status["lag_seconds"] == 0);
+
+    let end_ms = now_ms() - 60_000;
+    setup.list_until(end_ms);
+    setup.await_expiry();
+
+    setup.send_payment(1, end_ms - 1000);
+    assert_eq!(wait_for_offsets(&setup.server, "pays", 1)["error"], Json::Null);
+    assert_eq!(setup.rows("SELECT action FROM pays"), ["LISTED"]);
 }
 
 #[test]

@@ -129,6 +129,8 @@ struct TtlTable {
     is_idle: bool,
     /// Whether rules read the table as of an event's time, which trails the clock in an import's backlog.
     waits_for_imports: bool,
+    /// The time by which expiry trails the slowest import, for the sake of late records.
+    import_margin_us: i64,
     /// The event table, if this is one of its decision tables.
     events: Option<TableId>,
     /// The labels, if this table holds decisions.
@@ -334,14 +336,15 @@ impl TtlTable {
                 .map(Predecessor::AllPartitions),
         };
 
+        let is_lists = def.name == "TOLLGATE_LISTS";
         Some(TtlTable {
             table,
             ttl,
             is_global,
             is_replicated: catalog.is_replicated(table),
             is_idle: false,
-            waits_for_imports: table_of(DecisionTable::Decisions, table).is_some()
-                || def.name == "TOLLGATE_LISTS",
+            waits_for_imports: table_of(DecisionTable::Decisions, table).is_some() || is_lists,
+            import_margin_us: if is_lists { imports::LATENESS_US_MAX } else { 0 },
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),
@@ -445,7 +448,7 @@ impl TtlTable {
             if store.has_corrupt_file() { None } else { retention::uncounted_cutoff(store, self.table) };
         let uncounted = uncounted.unwrap_or(i64::MAX);
         let import_us = if self.waits_for_imports { imports::slowest_clock_us(store) } else { None };
-        let clock_us = import_us.map_or(now_us, |import_us| import_us.min(now_us));
+        let clock_us = import_us.map_or(now_us, |import_us| import_us.min(now_us) - self.import_margin_us);
         let cutoff = self.ttl.cutoff(clock_us).min(self.limit_us).min(uncounted);
         if cases::tracks_reviews(store.catalog().table(self.table)) {
             return Some(vec![expire_reviews(store, self.table, cutoff, now_us)]);

@@ -29,9 +29,10 @@ use order::{Peers, Progress, UNKNOWN_US};
 use parking_lot::Mutex;
 use source::Source;
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     thread::JoinHandle,
     time::Instant,
@@ -96,6 +97,15 @@ pub enum Seek {
     },
 }
 
+/// A problem with records that does not stop an import.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Warning {
+    ExpiredEntries,
+    Disorder,
+    RestampedEvents,
+    MisplacedRecord,
+}
+
 /// The state that the threads of one import share.
 struct Import {
     config: ImportConfig,
@@ -105,8 +115,10 @@ struct Import {
     status: Mutex<ImportStatus>,
     records: AtomicU64,
     dead_letters: AtomicU64,
-    /// The last problem with a record that was not fatal, until an operator resumes the import.
-    warning: Mutex<Option<String>>,
+    /// The last message of each problem that was not fatal, until an operator resumes the import.
+    warnings: Mutex<BTreeMap<Warning, String>>,
+    /// The earliest timestamp of the records that were submitted since the supervisor last took it.
+    oldest_record_us: AtomicI64,
     progress: Arc<Progress>,
     peers: Peers,
 }
@@ -118,13 +130,13 @@ impl Import {
         SystemCalls::essential(&self.router).run_with(Some(imports::PARTITION), call).await
     }
 
-    /// Shows a problem in the status. Only the first is logged, because every record could have it.
-    fn warn(&self, message: String) {
-        let mut warning = self.warning.lock();
-        if warning.is_none() {
+    /// Shows a problem in the status. Only the first of a kind is logged, because every record could have it.
+    fn warn(&self, kind: Warning, message: String) {
+        let mut warnings = self.warnings.lock();
+        if !warnings.contains_key(&kind) {
             tracing::warn!(import = self.config.name, "{message}");
         }
-        *warning = Some(message);
+        warnings.insert(kind, message);
     }
 
     /// Returns an update that only begins a new epoch.
@@ -162,7 +174,8 @@ impl Imports {
                 status: Mutex::new(status),
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),
-                warning: Mutex::default(),
+                warnings: Mutex::default(),
+                oldest_record_us: AtomicI64::new(i64::MAX),
                 progress: progress.clone(),
                 peers: Peers::new(config, &all),
             })
@@ -210,7 +223,9 @@ impl Imports {
         let import = self.find(name)?;
         import.call(ImportUpdate { is_paused: Some(is_paused), ..import.update() }).await?;
 
-        import.warning.lock().take();
+        if !is_paused {
+            import.warnings.lock().clear();
+        }
         import.status.lock().state = if is_paused { ImportState::Paused } else { ImportState::Starting };
         Ok(())
     }

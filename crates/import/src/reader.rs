@@ -4,10 +4,10 @@
 //! one's batches and reads the offsets that did commit.
 
 use crate::{
-    Import, ImportError,
+    Import, ImportError, Warning,
     merge::{Merge, Polled},
     native,
-    order::{Lateness, UNKNOWN_US},
+    order::Lateness,
     source::{self, Errors},
     target::{HOME, Target},
 };
@@ -37,8 +37,6 @@ use tollgate_procedures::{
     builtin::imports::{self, ImportAdvance, PartitionOffset, StoredImport},
     system_call::{Message as _, SystemCall},
 };
-use tollgate_rules::runtime::{backlog::BACKLOG_AGE_US, lists::ListExpiries};
-use tollgate_schema::timestamp;
 use tollgate_services::records::{SourceRecord, UnknownSchema, encode_header};
 use tollgate_sys::clock;
 
@@ -56,7 +54,7 @@ const HEADERS_MAX: usize = 1_000;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The distance from timestamp order above which an import of events warns.
-const DISORDER_MS_MAX: i64 = 300_000;
+const DISORDER_MS_MAX: i64 = imports::LATENESS_US_MAX / 1000;
 
 /// A fetched record with its timestamp in milliseconds, which is never missing or in the future.
 type Record<'q> = (BorrowedMessage<'q>, i64);
@@ -77,8 +75,6 @@ pub(crate) struct Reader {
     lateness: Lateness,
     /// The latest timestamp that has been applied.
     newest_ms: i64,
-    /// The time that expiry may have reached before this reader started. It is `None` once it is checked.
-    expired_until_us: Option<i64>,
 }
 
 impl Reader {
@@ -88,7 +84,6 @@ impl Reader {
         stored: StoredImport,
         batch_records_max: usize,
     ) -> Result<Reader, ImportError> {
-        let held_us = stored.clock_us.filter(|clock_us| *clock_us != UNKNOWN_US);
         Ok(Reader {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
             target: Target::new(&import.config, import.router.registry())?,
@@ -98,7 +93,6 @@ impl Reader {
             open_transactions: BTreeMap::new(),
             lateness: Lateness::default(),
             newest_ms: 0,
-            expired_until_us: Some(held_us.unwrap_or_else(clock::wall_us)),
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -127,7 +121,6 @@ impl Reader {
             let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
-            self.check_expired_entries(&batches, merge.clock_ms(now_ms))?;
             self.apply(&batches)?;
             self.check_order(&batches);
             if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
@@ -156,46 +149,6 @@ impl Reader {
         Ok(())
     }
 
-    /// Warns if the first records predate the expiry of list entries. Expiry waits for a running import, but
-    /// cannot foresee a new one or a seek.
-    fn check_expired_entries(
-        &mut self,
-        batches: &[Vec<Record<'_>>],
-        clock_ms: i64,
-    ) -> Result<(), ImportError> {
-        let Some(expired_until_us) = self.expired_until_us else { return Ok(()) };
-
-        // The clock covers records that are still waiting. Once it is stored, no later reader could tell.
-        let timestamps_ms = batches.iter().flatten().map(|(_, timestamp_ms)| *timestamp_ms);
-        let times_us = timestamps_ms.chain([clock_ms]).map(|time_ms| time_ms * 1000);
-        let oldest_us = times_us.filter(|time_us| *time_us != UNKNOWN_US).min();
-        let Some(since_us) = oldest_us.filter(|time_us| *time_us < expired_until_us - BACKLOG_AGE_US) else {
-            self.expired_until_us.take_if(|_| !batches.is_empty());
-            return Ok(());
-        };
-        self.expired_until_us = None;
-
-        let registry = self.import.router.registry();
-        let targets = self.import.clocks.targets(&self.import.config.name, &registry);
-        let policies = targets.iter().flat_map(|policy| policy.with_follow_ups());
-        let uses = policies.flat_map(|policy| &policy.sources.lists);
-        let lists = Vec::from_iter(BTreeSet::from_iter(uses.map(|list| list.name.clone())));
-        if lists.is_empty() {
-            return Ok(());
-        }
-
-        let names = lists.join(", ");
-        if self.runtime.block_on(self.import.call(ListExpiries { lists, since_us }))? {
-            self.import.warn(format!(
-                "its records go back to {}, and their decisions may miss list entries that have expired since \
-                 then ({names}); if that matters, pause the import, and seek to a later time",
-                timestamp::iso(since_us)
-            ));
-        }
-
-        Ok(())
-    }
-
     /// Warns about events that reached the topic after much later ones had been decided.
     fn check_order(&mut self, batches: &[Vec<Record<'_>>]) {
         let mut disorder_ms = 0;
@@ -205,7 +158,7 @@ impl Reader {
         }
 
         if disorder_ms > DISORDER_MS_MAX && self.import.config.target().takes_events() {
-            self.import.warn(format!(
+            self.import.warn(Warning::Disorder, format!(
                 "a record arrived {} minutes out of timestamp order, so later events were decided without it; \
                  if you are copying past events, sort them, and pause the import until the copy is complete",
                 disorder_ms / 60_000
@@ -329,7 +282,10 @@ impl Reader {
             self.target = Target::new(&import.config, registry)?;
         }
 
+        let timestamps_us = batches.iter().flatten().map(|(_, timestamp_ms)| timestamp_ms * 1000);
+        import.oldest_record_us.fetch_min(timestamps_us.fold(i64::MAX, i64::min), Relaxed);
         import.clocks.record_progress(&import.config.name, clock::wall_us());
+
         let mut calls = SystemCalls::new(&import.router);
         let mut handles = Vec::new();
         for batch in batches {
@@ -348,7 +304,7 @@ impl Reader {
         }
 
         if let Some(reason) = self.target.misplacement.take() {
-            import.warn(format!("a record became a dead letter: {reason}"));
+            import.warn(Warning::MisplacedRecord, format!("a record became a dead letter: {reason}"));
         }
 
         // The size was reduced only to get past a batch that failed as a whole.

@@ -13,10 +13,16 @@ use crate::{
     system_call::{message, system_call},
     transaction::Tx,
 };
-use tollgate_storage::Store;
+use tollgate_storage::{Store, typed::Access};
 
 /// The partition that stores the positions.
 pub const PARTITION: u16 = 0;
+
+/// The time by which a record may trail its import's clock and still see the list entries of its own time.
+pub const LATENESS_US_MAX: i64 = 300_000_000;
+
+/// The name of the row among the clocks that stores [`lists_expired_until_us`]. No import has this name.
+const LIST_EXPIRY: &str = "";
 
 message! {
     /// The offset of the next record to apply from a topic partition.
@@ -42,8 +48,6 @@ message! {
         is_paused: bool,
         /// The time of the last [`ImportClockSet`], or `None` if expiry does not wait for the import.
         clock_set_us: Option<i64>,
-        /// The time that it recorded.
-        clock_us: Option<i64>,
         /// `None` until the import has reached the brokers.
         topic: Option<SourceTopic>,
         /// The offsets in partition order.
@@ -109,17 +113,9 @@ pub(super) fn procedures() -> Vec<Procedure> {
 
 fn read(tx: &Tx<'_>, name: &str) -> StoredImport {
     let tables = tx.read();
-    let clock = tables.tollgate_import_clocks().get(name);
-    let (clock_set_us, clock_us) = clock.map(|row| (row.at(), row.clock())).unzip();
+    let clock_set_us = tables.tollgate_import_clocks().get(name).map(|row| row.at());
     let Some(row) = tables.tollgate_imports().get(name) else {
-        return StoredImport {
-            epoch: 0,
-            is_paused: false,
-            clock_set_us,
-            clock_us,
-            topic: None,
-            offsets: Vec::new(),
-        };
+        return StoredImport { epoch: 0, is_paused: false, clock_set_us, topic: None, offsets: Vec::new() };
     };
 
     let rows = tables.tollgate_import_offsets().scan().filter(|row| row.name() == name);
@@ -129,7 +125,7 @@ fn read(tx: &Tx<'_>, name: &str) -> StoredImport {
 
     let id = row.topic_id().try_into().unwrap_or_default();
     let topic = (!row.topic().is_empty()).then(|| SourceTopic { name: row.topic().to_string(), id });
-    StoredImport { epoch: row.epoch(), is_paused: row.is_paused(), clock_set_us, clock_us, topic, offsets }
+    StoredImport { epoch: row.epoch(), is_paused: row.is_paused(), clock_set_us, topic, offsets }
 }
 
 fn update(tx: &mut Tx<'_>, call: ImportUpdate) -> Result<Option<StoredImport>, Abort> {
@@ -182,13 +178,15 @@ fn store_offsets(tx: &mut Tx<'_>, name: &str, offsets: &[PartitionOffset]) -> Re
 
 fn set_clock(tx: &mut Tx<'_>, ImportClockSet { name, clock_us }: ImportClockSet) -> Result<(), Abort> {
     let at = tx.now_us();
+    let expired_us = lists_expired_until_us(tx);
+    tx.tollgate_import_clocks().upsert(TollgateImportClocks { name: LIST_EXPIRY, clock: expired_us, at })?;
     tx.tollgate_import_clocks().upsert(TollgateImportClocks { name: &name, clock: clock_us, at })?;
     Ok(())
 }
 
 fn retain_clocks(tx: &mut Tx<'_>, ImportClocksRetain { names }: ImportClocksRetain) -> Result<(), Abort> {
     let stored = Vec::from_iter(tx.read().tollgate_import_clocks().scan().map(|row| row.name().to_string()));
-    for name in stored.iter().filter(|name| !names.contains(name)) {
+    for name in stored.iter().filter(|name| *name != LIST_EXPIRY && !names.contains(name)) {
         tx.tollgate_import_clocks().delete(name)?;
     }
 
@@ -199,5 +197,14 @@ fn retain_clocks(tx: &mut Tx<'_>, ImportClocksRetain { names }: ImportClocksReta
 /// windows of the events that are still to be imported would lack them.
 pub fn slowest_clock_us(store: &Store) -> Option<i64> {
     let clocks = store.scan(store.catalog().find("TOLLGATE_IMPORT_CLOCKS")?);
-    clocks.map(|row| TollgateImportClocksRef::from(row.row()).clock()).min()
+    let clock_of = |row: TollgateImportClocksRef<'_>| (row.name() != LIST_EXPIRY).then(|| row.clock());
+    clocks.filter_map(|row| clock_of(row.row().into())).min()
+}
+
+/// Returns the latest time by which list entries may have been deleted. Unlike the slowest clock, it does not
+/// go back when an import starts in the past or seeks.
+pub fn lists_expired_until_us(tx: &Tx<'_>) -> i64 {
+    let current_us = slowest_clock_us(tx.store()).map_or(tx.now_us(), |clock_us| clock_us - LATENESS_US_MAX);
+    let stored = tx.read().tollgate_import_clocks().get(LIST_EXPIRY);
+    stored.map_or(current_us, |row| row.clock().max(current_us))
 }

@@ -41,6 +41,11 @@ pub(super) fn has_started(given_us: i64, as_of_us: i64) -> bool {
     given_us <= as_of_us.saturating_add(BACKLOG_AGE_US)
 }
 
+/// Returns whether the as-of time of a policy's events can be earlier than their records' timestamps.
+pub fn follows_event_time(policy: &Policy) -> bool {
+    policy.event.time_bounds.is_replay()
+}
+
 fn has_delayed_side_effects(policy: &Policy) -> bool {
     policy.follow_ups.iter().any(|follow_up| follow_up.rules.logic.has_side_effects())
 }

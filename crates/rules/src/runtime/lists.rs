@@ -18,6 +18,7 @@ use serde::{
 use std::{collections::BTreeSet, fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
+    builtin::imports,
     builtin::tables::{
         Tables, TollgateBacklogEntries, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLists,
         TollgateListsRef,
@@ -28,11 +29,14 @@ use tollgate_procedures::{
     transaction::{MultiTx, Tx},
 };
 use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY, value::Value};
-use tollgate_storage::{Store, dynamic, key, replicated, typed::Access};
+use tollgate_storage::{Store, dynamic, key, replicated, tier::Direction, typed::Access};
 use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
 /// The index by list and entry.
 const BY_LIST_AND_ENTRY: usize = 0;
+
+/// The archive's index by the time at which an entry was added.
+const IN_ORDER: usize = 0;
 
 /// The maximum number of entries in one change or response.
 pub const ENTRIES_MAX: usize = 10_000;
@@ -279,8 +283,9 @@ system_call! {
 }
 
 system_call! {
-    /// Returns whether an entry of one of `lists` may have expired since `since_us`. It runs in partition 0.
-    ListExpiries("@ListExpiries") -> bool {
+    /// Returns the time from which `lists` are complete, or `None` if expiry has deleted no entry that was
+    /// active at `since_us` or later. It runs in partition 0.
+    ListExpiries("@ListExpiries") -> Option<i64> {
         lists: Vec<String>,
         since_us: i64,
     }
@@ -292,7 +297,7 @@ pub(crate) fn procedures() -> Vec<Procedure> {
         Procedure::system_multi(change),
         Procedure::system(read).read_only(),
         Procedure::system(names).read_only(),
-        Procedure::system(may_have_expired).read_only(),
+        Procedure::system(expiries).read_only(),
     ]
 }
 
@@ -474,21 +479,29 @@ fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
     Ok(names)
 }
 
-fn may_have_expired(tx: &mut Tx<'_>, ListExpiries { lists, since_us }: ListExpiries) -> Result<bool, Abort> {
+fn expiries(tx: &mut Tx<'_>, ListExpiries { lists, since_us }: ListExpiries) -> Result<Option<i64>, Abort> {
     /// The number of archived entries after which the search gives up, because it blocks the partition.
-    const ROWS_MAX: usize = 1_000;
+    const ROWS_MAX: usize = 10_000;
 
-    let now_us = tx.now_us();
-    let has_expired = |row: TollgateFormerEntriesRef<'_>| {
+    let expired_us = imports::lists_expired_until_us(tx);
+    if since_us >= expired_us {
+        return Ok(None);
+    }
+
+    let read = tx.read();
+    let is_missing = |row: TollgateFormerEntriesRef<'_>| {
         row.was_removed() == 0
-            && row.until().is_some_and(|until_us| since_us < until_us && until_us <= now_us)
+            && row.until().is_some_and(|until_us| since_us < until_us && until_us <= expired_us)
             && lists.iter().any(|list| list == row.list())
+            && read.tollgate_lists().get(row.list(), row.entry()).is_none_or(|kept| kept.at() != row.at())
     };
 
-    let table = tx.tables()[usize::from(TollgateFormerEntries::ID)];
-    let mut rows = tx.store().stream_rows(table);
-    let is_found = rows.by_ref().take(ROWS_MAX).any(|row| has_expired(row.row().into()));
-    Ok(is_found || rows.next().is_some())
+    let archive = tx.store().reader(tx.tables()[usize::from(TollgateFormerEntries::ID)]);
+    let mut rows = archive.index_range(IN_ORDER, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+    let is_found = rows.by_ref().take(ROWS_MAX).any(|row| is_missing(row.row().into()));
+    let is_uncertain =
+        rows.next().is_some_and(|row| TollgateFormerEntriesRef::from(row.row()).at() <= expired_us);
+    Ok((is_found || is_uncertain).then_some(expired_us))
 }
 
 /// Returns a function that converts an entry to the canonical form that rules look up, or fails if the entry
