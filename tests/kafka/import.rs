@@ -489,6 +489,7 @@ fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     wait_for(&setup.server, "pays", |status| status["lag_records"] == 1 && is_reported(status));
 
     // The import has now gone back in time, which a restart must not hide.
+    setup.server.kill();
     setup.server.restart();
     run_cli(&setup.server, &["import", "resume", "pays"]);
     wait_for(&setup.server, "pays", is_reported);
