@@ -498,6 +498,10 @@ fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     setup.send_payment(2, end_ms + 1);
     let status = wait_for_offsets(&setup.server, "pays", 2);
     assert!(!is_reported(&status), "{status}");
+
+    // A running import also notices a record that is older than the ones that it has checked.
+    setup.send_payment(3, start_ms);
+    wait_for(&setup.server, "pays", is_reported);
 }
 
 #[test]

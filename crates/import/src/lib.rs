@@ -32,7 +32,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     thread::JoinHandle,
     time::Instant,
@@ -117,8 +117,6 @@ struct Import {
     dead_letters: AtomicU64,
     /// The last message of each problem that was not fatal, until an operator resumes the import.
     warnings: Mutex<BTreeMap<Warning, String>>,
-    /// The earliest timestamp of the records that were submitted since the supervisor last took it.
-    oldest_record_us: AtomicI64,
     progress: Arc<Progress>,
     peers: Peers,
 }
@@ -175,7 +173,6 @@ impl Imports {
                 records: AtomicU64::new(0),
                 dead_letters: AtomicU64::new(0),
                 warnings: Mutex::default(),
-                oldest_record_us: AtomicI64::new(i64::MAX),
                 progress: progress.clone(),
                 peers: Peers::new(config, &all),
             })

@@ -37,6 +37,8 @@ use tollgate_procedures::{
     builtin::imports::{self, ImportAdvance, PartitionOffset, StoredImport},
     system_call::{Message as _, SystemCall},
 };
+use tollgate_rules::runtime::{backlog, lists::ListExpiries};
+use tollgate_schema::timestamp;
 use tollgate_services::records::{SourceRecord, UnknownSchema, encode_header};
 use tollgate_sys::clock;
 
@@ -75,6 +77,8 @@ pub(crate) struct Reader {
     lateness: Lateness,
     /// The latest timestamp that has been applied.
     newest_ms: i64,
+    /// The time from which the lists are known to have all their entries.
+    lists_complete_us: i64,
 }
 
 impl Reader {
@@ -93,6 +97,7 @@ impl Reader {
             open_transactions: BTreeMap::new(),
             lateness: Lateness::default(),
             newest_ms: 0,
+            lists_complete_us: i64::MAX,
             batch_records_max,
             offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
         })
@@ -121,6 +126,7 @@ impl Reader {
             let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
+            self.check_expired_entries(&batches)?;
             self.apply(&batches)?;
             self.check_order(&batches);
             if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
@@ -132,6 +138,9 @@ impl Reader {
                 let finished = Vec::from_iter(finished.map(|(_, partition)| *partition));
                 self.skip_markers(&consumer, &finished)?;
                 self.find_open_transactions(&consumer, &finished, now_ms);
+
+                let expirable_us = self.clock_ms(&merge, now_ms) * 1000 - imports::LATENESS_US_MAX;
+                self.lists_complete_us = self.lists_complete_us.max(expirable_us);
                 idle_due = clock::now() + IDLE_INTERVAL;
             }
 
@@ -146,6 +155,44 @@ impl Reader {
             }
         }
 
+        Ok(())
+    }
+
+    /// Warns if the decisions on `batches` may miss list entries that are already deleted. Expiry waits for a
+    /// running import, but cannot foresee a new one, a seek or a very late record.
+    fn check_expired_entries(&mut self, batches: &[Vec<Record<'_>>]) -> Result<(), ImportError> {
+        let timestamps_us = batches.iter().flatten().map(|(_, timestamp_ms)| timestamp_ms * 1000);
+        let Some(oldest_us) = timestamps_us.min() else { return Ok(()) };
+
+        let import = &self.import;
+        let registry = import.router.registry();
+        let targets = import.clocks.targets(&import.config.name, &registry);
+        let is_replay = targets.iter().any(|policy| backlog::follows_event_time(policy));
+        let since_us = if is_replay { 0 } else { oldest_us };
+        if since_us >= self.lists_complete_us || import.warnings.lock().contains_key(&Warning::ExpiredEntries)
+        {
+            return Ok(());
+        }
+
+        let policies = targets.iter().flat_map(|policy| policy.with_follow_ups());
+        let uses = policies.flat_map(|policy| &policy.sources.lists);
+        let lists = Vec::from_iter(BTreeSet::from_iter(uses.map(|list| list.name.clone())));
+        if lists.is_empty() {
+            return Ok(());
+        }
+
+        let names = lists.join(", ");
+        let Some(complete_us) = self.runtime.block_on(import.call(ListExpiries { lists, since_us }))? else {
+            self.lists_complete_us = since_us;
+            return Ok(());
+        };
+
+        let message = format!(
+            "events before {} may miss list entries that had already expired ({names}); review their \
+             decisions, or seek to that time",
+            timestamp::iso(complete_us)
+        );
+        import.warn(Warning::ExpiredEntries, message);
         Ok(())
     }
 
@@ -282,10 +329,7 @@ impl Reader {
             self.target = Target::new(&import.config, registry)?;
         }
 
-        let timestamps_us = batches.iter().flatten().map(|(_, timestamp_ms)| timestamp_ms * 1000);
-        import.oldest_record_us.fetch_min(timestamps_us.fold(i64::MAX, i64::min), Relaxed);
         import.clocks.record_progress(&import.config.name, clock::wall_us());
-
         let mut calls = SystemCalls::new(&import.router);
         let mut handles = Vec::new();
         for batch in batches {

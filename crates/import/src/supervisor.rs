@@ -8,7 +8,6 @@ use crate::{
     source::{Source, Topic},
 };
 use std::{
-    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
@@ -21,8 +20,7 @@ use tokio::runtime::Runtime;
 use tollgate_config::import::Position;
 use tollgate_node::calls::system;
 use tollgate_procedures::builtin::imports::{ImportClockSet, ImportUpdate, PartitionOffset, StoredImport};
-use tollgate_rules::runtime::{backlog, lists::ListExpiries};
-use tollgate_schema::timestamp;
+use tollgate_rules::runtime::backlog;
 use tollgate_services::status::imports::{ImportPartitionStatus, ImportState};
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -175,42 +173,6 @@ impl Supervisor {
         }
     }
 
-    /// Warns if the latest decisions may have missed list entries that were already deleted. Expiry waits for
-    /// a running import, but cannot foresee a new one, a seek or a very late record.
-    fn check_expired_entries(&self, runtime: &Runtime) -> Result<(), ImportError> {
-        let import = &self.import;
-        let oldest_us = import.oldest_record_us.swap(i64::MAX, Relaxed);
-        if oldest_us == i64::MAX || import.warnings.lock().contains_key(&Warning::ExpiredEntries) {
-            return Ok(());
-        }
-
-        let registry = import.router.registry();
-        let targets = import.clocks.targets(&import.config.name, &registry);
-        let policies = targets.iter().flat_map(|policy| policy.with_follow_ups());
-        let uses = policies.flat_map(|policy| &policy.sources.lists);
-        let lists = Vec::from_iter(BTreeSet::from_iter(uses.map(|list| list.name.clone())));
-        if lists.is_empty() {
-            return Ok(());
-        }
-
-        let names = lists.join(", ");
-        let is_replay = targets.iter().any(|policy| backlog::follows_event_time(policy));
-        let call = ListExpiries { lists, since_us: if is_replay { 0 } else { oldest_us } };
-        let complete_us = runtime.block_on(import.call(call)).inspect_err(|_| {
-            import.oldest_record_us.fetch_min(oldest_us, Relaxed);
-        })?;
-
-        if let Some(time) = complete_us.map(timestamp::iso) {
-            let message = format!(
-                "events before {time} may miss list entries that had already expired ({names}); review their \
-                 decisions, or seek to that time"
-            );
-            import.warn(Warning::ExpiredEntries, message);
-        }
-
-        Ok(())
-    }
-
     /// Describes the import that holds back this one's records, if it is not running.
     fn stalled_peer(&self) -> Option<String> {
         let has_lag = self.import.status.lock().lag_records.is_some_and(|lag| lag > 0);
@@ -333,10 +295,7 @@ impl Supervisor {
             return Ok(());
         }
 
-        // The records before this clock are checked before it lets further entries expire.
         let clock_us = self.import.progress.clock_us.load(Relaxed);
-        self.check_expired_entries(runtime)?;
-
         let has_moved =
             self.stored_clock_us.is_none_or(|stored_us| stored_us.abs_diff(clock_us) >= CLOCK_STEP_US);
         if clock_us != UNKNOWN_US && has_moved {
