@@ -477,11 +477,16 @@ fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     let end_ms = start_ms + HOUR_MS / 2;
     setup.start();
     setup.list_until(end_ms);
-    let is_deleted = || table_status(&setup.server, "TOLLGATE_LISTS", "rows") == Some(1);
+
+    // The status can predate the change, but then it lacks the archived entry too.
+    let has_one_row = |table| table_status(&setup.server, table, "rows") == Some(1);
+    let is_deleted = || has_one_row("TOLLGATE_FORMER_ENTRIES") && has_one_row("TOLLGATE_LISTS");
     wait::until_true(is_deleted).expect("only the marker of the list remains");
 
     let is_reported = |status: &Json| status["error"].to_string().contains("already expired (blocked)");
     setup.send_payment(1, start_ms);
+    wait_for_offsets(&setup.server, "pays", 1);
+    assert_eq!(setup.rows("SELECT action FROM pays"), ["PASS"]);
     wait_for(&setup.server, "pays", is_reported);
 
     run_cli(&setup.server, &["import", "pause", "pays"]);
