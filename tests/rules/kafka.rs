@@ -49,6 +49,7 @@ fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
 pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "rules");
+    config.set("enable.auto.commit", "false");
     let consumer: BaseConsumer = config.create().expect("a consumer");
     let mut all = TopicPartitionList::new();
 

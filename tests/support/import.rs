@@ -92,6 +92,8 @@ pub(crate) fn wait_for_offsets(server: &Server, name: &str, total: i64) -> Json 
 pub(crate) fn dead_letters(server: &Server, name: &str) -> Vec<BTreeMap<String, String>> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "test");
+    // The completion of an automatic commit would end a poll early, which looks like a timeout.
+    config.set("enable.auto.commit", "false");
     let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create().expect("a consumer");
 
     let mut assignment = TopicPartitionList::new();

@@ -147,6 +147,7 @@ impl Database {
     fn consumer(&self) -> BaseConsumer {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.server.kafka.to_string()).set("group.id", "readers");
+        config.set("enable.auto.commit", "false");
         for (key, value) in KAFKA_LOGIN {
             config.set(key, value);
         }
