@@ -209,6 +209,8 @@ const checks = {
     await page.getByLabel("Your name").fill("ann");
     await button(page, "Request approval").click();
     const approver = await open(await page.getByRole("link", { name: /release\/orders$/ }).textContent());
+    // Once the pack exists, this page may start a backtest, which would race with the other page's import.
+    await approver.page.route(/\/backtest$/, () => {});
     await approver.page.getByRole("button", { name: "Approve…" }).click();
     await approver.page.getByLabel("Your name").fill("bob");
     await button(approver.page, "Approve").click();
