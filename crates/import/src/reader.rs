@@ -126,7 +126,6 @@ impl Reader {
             let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
-            self.check_expired_entries(&batches)?;
             self.apply(&batches)?;
             self.check_order(&batches);
             if let Some((_, timestamp_ms)) = batches.last().and_then(|batch| batch.last()) {
@@ -165,8 +164,7 @@ impl Reader {
         let Some(oldest_us) = timestamps_us.min() else { return Ok(()) };
 
         let import = &self.import;
-        let registry = import.router.registry();
-        let targets = import.clocks.targets(&import.config.name, &registry);
+        let targets = import.clocks.targets(&import.config.name, &self.target.registry);
         let is_replay = targets.iter().any(|policy| backlog::follows_event_time(policy));
         let since_us = if is_replay { 0 } else { oldest_us };
         if since_us >= self.lists_complete_us || import.warnings.lock().contains_key(&Warning::ExpiredEntries)
@@ -182,16 +180,24 @@ impl Reader {
         }
 
         let names = lists.join(", ");
-        let Some(complete_us) = self.runtime.block_on(import.call(ListExpiries { lists, since_us }))? else {
-            self.lists_complete_us = since_us;
-            return Ok(());
+        let message = match self.runtime.block_on(import.call(ListExpiries { lists, since_us })) {
+            Ok(None) => {
+                self.lists_complete_us = since_us;
+                return Ok(());
+            }
+            Ok(Some(complete_us)) => format!(
+                "events before {} may miss list entries that had already expired ({names}); review their \
+                 decisions, or seek to that time",
+                timestamp::iso(complete_us)
+            ),
+            // The check for old events reads the archive. An unreadable file there must not stop decisions.
+            Err(error) if since_us < clock::wall_us() - backlog::BACKLOG_AGE_US => format!(
+                "old events may miss list entries that had already expired ({names}); the check for such \
+                 entries failed: {error}"
+            ),
+            Err(error) => return Err(error.into()),
         };
 
-        let message = format!(
-            "events before {} may miss list entries that had already expired ({names}); review their \
-             decisions, or seek to that time",
-            timestamp::iso(complete_us)
-        );
         import.warn(Warning::ExpiredEntries, message);
         Ok(())
     }
@@ -327,7 +333,10 @@ impl Reader {
         let registry = import.router.registry();
         if !Arc::ptr_eq(&registry, &self.target.registry) {
             self.target = Target::new(&import.config, registry)?;
+            // The new rules may read other lists.
+            self.lists_complete_us = i64::MAX;
         }
+        self.check_expired_entries(batches)?;
 
         import.clocks.record_progress(&import.config.name, clock::wall_us());
         let mut calls = SystemCalls::new(&import.router);
