@@ -13,7 +13,7 @@ use rdkafka::{
     producer::BaseRecord,
 };
 use serde_json::{Value as Json, json};
-use std::ops::Range;
+use std::{fs, io::Write as _, ops::Range};
 use tollgate_schema::timestamp::iso;
 use tollgate_sys::clock;
 
@@ -283,6 +283,16 @@ impl Setup {
         self.server.post_ok("/api/v1/lists/blocked", &json!({ "put": [entry] }));
     }
 
+    /// Lists card 1 until a time in the past, and waits until expiry has deleted the entry.
+    fn list_and_expire(&self, end_ms: i64) {
+        self.list_until(end_ms);
+
+        // The status can predate the change, but then it lacks the archived entry too.
+        let has_one_row = |table| table_status(&self.server, table, "rows") == Some(1);
+        let is_deleted = || has_one_row("TOLLGATE_FORMER_ENTRIES") && has_one_row("TOLLGATE_LISTS");
+        wait::until_true(is_deleted).expect("only the marker of the list remains");
+    }
+
     /// Sends a payment of card 1.
     fn send_payment(&self, id: i64, at_ms: i64) {
         self.send("pays", 0, at_ms, ("", payment(id, 1, 0, at_ms)));
@@ -438,7 +448,7 @@ fn entries_of_a_backlog_survive_repartitioning_until_they_are_erased() {
     wait_for_offsets(&setup.server, "pays", 4);
     run_cli(&setup.server, &["backup", "copy"]);
     setup.server.kill();
-    std::fs::remove_dir_all(setup.server.data_directory()).unwrap();
+    fs::remove_dir_all(setup.server.data_directory()).unwrap();
 
     setup.server.change_config("partitions = 4", "partitions = 6");
     programs::run(&mut setup.server.command(&["restore", "copy", "--data-dir", "data", "--partitions", "6"]));
@@ -476,12 +486,7 @@ fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     let start_ms = now_ms() - HOUR_MS;
     let end_ms = start_ms + HOUR_MS / 2;
     setup.start();
-    setup.list_until(end_ms);
-
-    // The status can predate the change, but then it lacks the archived entry too.
-    let has_one_row = |table| table_status(&setup.server, table, "rows") == Some(1);
-    let is_deleted = || has_one_row("TOLLGATE_FORMER_ENTRIES") && has_one_row("TOLLGATE_LISTS");
-    wait::until_true(is_deleted).expect("only the marker of the list remains");
+    setup.list_and_expire(end_ms);
 
     let is_reported = |status: &Json| status["error"].to_string().contains("already expired (blocked)");
     setup.send_payment(1, start_ms);
@@ -507,6 +512,46 @@ fn decisions_that_may_miss_an_expired_list_entry_are_reported() {
     // A running import also notices a record that is older than the ones that it has checked.
     setup.send_payment(3, start_ms);
     wait_for(&setup.server, "pays", is_reported);
+}
+
+#[test]
+fn deployment_repeats_the_check_for_expired_list_entries() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.start();
+    setup.list_and_expire(start_ms + HOUR_MS / 2);
+
+    setup.deploy(&POLICY.replace("blocked", "watched"));
+    setup.send_payment(1, start_ms);
+    assert_eq!(wait_for_offsets(&setup.server, "pays", 1)["error"], Json::Null);
+
+    setup.deploy(POLICY);
+    setup.send_payment(2, start_ms + 1);
+    wait_for(&setup.server, "pays", |status| status["error"].to_string().contains("expired (blocked)"));
+}
+
+#[test]
+fn unreadable_list_archive_does_not_stop_an_import() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'\n[snapshot]\ninline_bytes = 0")]);
+    let start_ms = now_ms() - HOUR_MS;
+    setup.start();
+    setup.list_and_expire(start_ms + HOUR_MS / 2);
+
+    setup.server.post_ok("/api/v1/admin/snapshot", &json!({}));
+    let is_on_disk = || table_status(&setup.server, "TOLLGATE_FORMER_ENTRIES", "disk_rows") == Some(1);
+    wait::until_true(is_on_disk).expect("the archived entry moves to disk");
+
+    let entries = fs::read_dir(setup.server.data_directory().join("snapshots")).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")) {
+        let mut file = fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all(b"corrupt").unwrap();
+    }
+
+    setup.send_payment(1, start_ms);
+    let status = wait_for_offsets(&setup.server, "pays", 1);
+    assert!(status["error"].to_string().contains("the check for such entries failed"), "{status}");
+    assert_eq!(setup.rows("SELECT action FROM pays"), ["PASS"]);
 }
 
 #[test]
@@ -881,7 +926,7 @@ fn restore_continues_from_the_offsets_in_the_backup() {
     setup.source.produce("log", 1, [3]);
     wait_for_offsets(&setup.server, "log", 3);
     setup.server.kill();
-    std::fs::remove_dir_all(setup.server.data_directory()).unwrap();
+    fs::remove_dir_all(setup.server.data_directory()).unwrap();
 
     setup.server.change_config("partitions = 4", "partitions = 2");
     programs::run(&mut setup.server.command(&["restore", "copy", "--data-dir", "data", "--partitions", "2"]));
