@@ -325,9 +325,17 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
         .unwrap();
         pay(&cluster.nodes[leader], round * 20..round * 20 + 20);
 
-        for _ in 0..3 {
+        for _ in 0..2 {
             snapshot(&cluster.nodes[leader]);
         }
+
+        // A background write can cause a compaction, whose inputs only the older snapshot uses.
+        wait::until_true(|| {
+            let before = data_files(&cluster.nodes[leader]);
+            snapshot(&cluster.nodes[leader]);
+            data_files(&cluster.nodes[leader]).difference(&before).count() == 1
+        })
+        .expect("a snapshot adds only its manifest");
 
         let names = |server: &Server| -> BTreeSet<_> {
             data_files(server).iter().map(|path| path.file_name().unwrap().to_owned()).collect()
