@@ -18,8 +18,9 @@ use tollgate_cluster::{
 };
 use tollgate_disk::{Disk, RealDisk, data_file_name};
 use tollgate_node::runtime::{
-    directory, disk_tier, log_repair,
+    directory, disk_tier, log_end, log_repair,
     recover::{self, Blocks},
+    snapshot_files,
 };
 
 /// Inspect or verify the write-ahead log of a stopped server
@@ -89,11 +90,13 @@ impl Verify {
     fn run(self) -> Result<ExitCode> {
         let log = log_directory(&self.dir)?;
         let snapshots = self.dir.join("snapshots");
+        // A log directory alone does not identify its database.
+        let database = directory::database(&self.dir).unwrap_or(DatabaseId::UNKNOWN);
+
         let verified = log::verify(&RealDisk, &log);
         if let Err(log::LogError::Corrupt { path, offset, reason }) = &verified
             && let Ok(partitions) = directory::partitions(&self.dir)
-            && let Ok(Some(_)) =
-                log_repair::plan(&RealDisk, &log, &snapshots, DatabaseId::UNKNOWN, partitions)
+            && let Ok(Some(_)) = log_repair::plan(&RealDisk, &log, &snapshots, database, partitions)
         {
             anyhow::bail!(
                 "{}:{offset}: {reason}. The snapshots cover it, so the next start repairs the log",
@@ -102,8 +105,21 @@ impl Verify {
         }
 
         let ValidLog { report, groups } = verified?;
-        if snapshots.is_dir() {
-            check_snapshots(&groups, &self.dir)?;
+        if let Some(foreign) =
+            report.segments.iter().find(|segment| segment.database.conflicts_with(database))
+        {
+            return Err(log::LogError::OtherDatabase { path: log.join(&foreign.file) }.into());
+        }
+
+        let group = groups.iter().find(|group| group.group == GROUP);
+        if let Some(data_dir) = log.parent() {
+            log_end::check(data_dir, group.map_or(0, RecoveredGroup::last_index))?;
+        }
+
+        if let Some(group) = group
+            && snapshots.is_dir()
+        {
+            check_snapshots(group, &self.dir, database)?;
         }
 
         let records = grouped(report.records);
@@ -120,22 +136,31 @@ impl Verify {
     }
 }
 
-fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
+fn check_snapshots(log: &RecoveredGroup, data_dir: &Path, database: DatabaseId) -> Result<()> {
     let snapshots = data_dir.join("snapshots");
-    let Some(log) = groups.iter().find(|group| group.group == GROUP) else { return Ok(()) };
     for (partition, blocks) in (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?)
     {
-        check_snapshot(partition, log, &blocks, &snapshots)?;
+        check_snapshot(partition, log, &blocks, &snapshots, database)?;
     }
     Ok(())
 }
 
 /// Checks that a partition's newest valid snapshot is consistent with the log, and that its data files are
 /// intact.
-fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapshots: &Path) -> Result<()> {
+fn check_snapshot(
+    partition: u32,
+    log: &RecoveredGroup,
+    blocks: &Blocks,
+    snapshots: &Path,
+    database: DatabaseId,
+) -> Result<()> {
     let newest = snapshot::open_latest(&RealDisk, snapshots, partition, u64::MAX)?;
     for invalid in &newest.invalid {
         print_line(&format!("{invalid}; recovery will use an older snapshot and replay more of the log"))?;
+    }
+
+    if let Some(snapshot) = &newest.snapshot {
+        snapshot_files::check_database(snapshot, database)?;
     }
 
     for &file in newest.snapshot.iter().flat_map(|snapshot| &snapshot.head.files) {

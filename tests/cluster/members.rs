@@ -235,10 +235,17 @@ fn member_with_truncated_log_does_not_start() {
     wait::until(|| recorded_index().filter(|recorded_index| *recorded_index >= committed))
         .expect("the follower records the commit index");
     node.kill();
+    programs::run(&mut node.command(&["log", "verify", "data"]));
 
     let (path, offset) = last_decision(node).expect("the record is in the log");
-    fs::File::options().write(true).open(path).unwrap().set_len(offset as u64).unwrap();
-    assert!(run_failing(node, &["serve"]).contains("the end of the log is corrupt"));
+    fs::File::options().write(true).open(&path).unwrap().set_len(offset as u64).unwrap();
+    let commands: [&[&str]; 3] = [&["serve"], &["log", "verify", "data"], &["log", "verify", "data/log"]];
+    for arguments in commands {
+        assert!(run_failing(node, arguments).contains("the end of the log is corrupt"), "{arguments:?}");
+    }
+
+    let remaining_bytes = fs::metadata(path).unwrap().len();
+    assert_eq!(remaining_bytes, offset as u64, "the rest of the record is kept for manual recovery");
 }
 
 /// Returns the path of the log segment that contains the last decision, and the byte offset in it.

@@ -164,6 +164,10 @@ fn log_and_snapshots_of_another_database_are_rejected() {
 
         let is_report = |line: &str| line.contains(&format!("/{name}/")) && line.contains(expected);
         assert!(node.log().lines().any(is_report), "{}", node.log());
+
+        let verified = node.command(&["log", "verify", "data"]).output().unwrap();
+        assert!(!verified.status.success(), "{verified:?}");
+        assert!(is_report(&String::from_utf8_lossy(&verified.stderr)), "{verified:?}");
         swap(&node, name);
     }
 

@@ -15,6 +15,8 @@ use super::segment::segment_name;
 /// A summary of a segment file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentSummary {
+    /// The database that wrote the segment.
+    pub database: crate::DatabaseId,
     /// The file name.
     pub file: String,
     /// The segment number.
@@ -119,6 +121,7 @@ fn read(
         segments: segments
             .iter()
             .map(|segment| SegmentSummary {
+                database: segment.header.database,
                 file: segment_name(segment.header.number),
                 number: segment.header.number,
                 first_sequence: segment.header.first_sequence,

@@ -38,7 +38,7 @@ pub(crate) use format::{read_u32, read_u64};
 pub use inspect::{
     EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, ValidLog, inspect, verify,
 };
-pub use recover::{OpenedLog, RecoveredGroup, RecoveryReport, open};
+pub use recover::{OpenedLog, RecoveredGroup, RecoveryReport, open, open_checked};
 pub use repair::Repair;
 pub use segment::NewSpare;
 pub(crate) use view::LogView;

@@ -243,12 +243,27 @@ impl OpenedLog {
 ///
 /// Fails on I/O errors, corruption, an unsupported format version, or segments of another database.
 pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<OpenedLog, LogError> {
+    open_checked(disk, directory, config, 0, |_| Ok(()))
+}
+
+/// Opens the log like [`open`], but first passes the last index of `group` to `check`.
+///
+/// # Errors
+///
+/// Fails like [`open`], or with the error of `check`. In that case, the files are unchanged.
+pub fn open_checked<E: From<LogError>>(
+    disk: Arc<dyn Disk>,
+    directory: &Path,
+    config: LogConfig,
+    group: u32,
+    check: impl FnOnce(u64) -> Result<(), E>,
+) -> Result<OpenedLog, E> {
     disk.create_dir(directory).map_err(LogError::io("create", directory))?;
     let segments = scan::read_segments(&*disk, directory)?;
     if let Some(segment) =
         segments.iter().find(|segment| segment.header.database.conflicts_with(config.database))
     {
-        return Err(LogError::OtherDatabase { path: segment.path.clone() });
+        return Err(LogError::OtherDatabase { path: segment.path.clone() }.into());
     }
 
     let index = Arc::new(LogIndex::default());
@@ -281,6 +296,8 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
 
     // A gap is an error only now, because any later record could have moved the log start past it.
     groups.check(&segments)?;
+    check(groups.0.get(&group).map_or(0, |state| state.last_index()))?;
+
     if let Some(last) = segments.last() {
         // The newest segment may have no valid record, but its header still continues the sequence.
         metadata.last_sequence = metadata.last_sequence.max(last.header.first_sequence - 1);

@@ -75,7 +75,7 @@ pub(crate) fn recover_state(data_dir: &Path, partitions: u16) -> Result<(NodeSta
     let recovery =
         Recovery { partitions, initial: Arc::default(), snapshots, progress: &RecoveryProgress::default() };
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-    let (_, log) = log_repair::open_log(&recovery.snapshots.disk, &data_dir.join("log"), &config, &recovery)?;
+    let (_, log) = log_repair::open_log(&recovery.snapshots.disk, data_dir, &config, &recovery)?;
 
     let index = log.last_index();
     let term = log.term_of(index).unwrap_or(1);

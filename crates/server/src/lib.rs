@@ -378,8 +378,7 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     let recent_log_bytes = RECENT_LOG_BYTES.min(snapshots.tier.memory_limit_bytes as usize / 16);
     // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
-    let (mut writer, log) = log_repair::open_log(&log_disk, &directory.log(), &log_config, &recovery)?;
-    log_end::check(&config.data_dir, log.last_index())?;
+    let (mut writer, log) = log_repair::open_log(&log_disk, &config.data_dir, &log_config, &recovery)?;
 
     let mut state = match directory.member {
         Some(_) => recovery.run_as_member(&log, log.committed_index())?,

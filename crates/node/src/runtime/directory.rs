@@ -326,7 +326,7 @@ impl DataDirectory {
 
     /// Returns the database ID that is recorded in the WAL and in snapshots.
     pub fn database(&self) -> DatabaseId {
-        DatabaseId(crc32c::crc32c(&self.cluster_start_ms.to_le_bytes()).max(1))
+        database_started_at(self.cluster_start_ms)
     }
 
     /// Records whether `registry` includes the compiled schemas.
@@ -346,10 +346,6 @@ impl DataDirectory {
             removed => removed,
         };
         removed.and_then(|()| sync_directory(&self.path)).with_context(|| self.path.display().to_string())
-    }
-
-    pub fn log(&self) -> PathBuf {
-        self.path.join("log")
     }
 
     pub fn snapshots(&self) -> PathBuf {
@@ -424,6 +420,15 @@ pub fn partitions(directory: &Path) -> Result<u16> {
     Ok(read_identity(directory)?.partitions)
 }
 
+/// Returns the ID of the database in a data directory.
+pub fn database(directory: &Path) -> Result<DatabaseId> {
+    Ok(database_started_at(read_identity(directory)?.cluster_start_ms))
+}
+
+fn database_started_at(cluster_start_ms: i64) -> DatabaseId {
+    DatabaseId(crc32c::crc32c(&cluster_start_ms.to_le_bytes()).max(1))
+}
+
 /// Returns whether a server has ever run on `directory`.
 pub(crate) fn has_served(directory: &Path) -> bool {
     has_log(directory) || directory.join(IDENTITY).exists() && !directory.join(NEW).exists()
@@ -490,8 +495,9 @@ mod tests {
 
     /// Simulates the creation of the WAL after the first election.
     fn begin_log(directory: &DataDirectory) {
-        fs::create_dir_all(directory.log()).expect("a directory");
-        fs::write(directory.log().join("0000000000000001.log"), "records").expect("a segment");
+        let log = directory.path.join("log");
+        fs::create_dir_all(&log).expect("a directory");
+        fs::write(log.join("0000000000000001.log"), "records").expect("a segment");
         directory.mark_log_started().expect("the log is marked as started");
     }
 

@@ -1,6 +1,6 @@
 //! Opens the WAL, and repairs it if its corrupt records are covered by snapshots.
 
-use super::recover::Recovery;
+use super::{log_end, recover::Recovery};
 use anyhow::{Context, Result};
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
@@ -11,14 +11,19 @@ use tollgate_cluster::{
 };
 use tollgate_disk::Disk;
 
-/// Opens the WAL, repairing it if necessary.
+/// Opens the WAL of a data directory, repairing it if necessary. Fails if the WAL has lost committed entries.
 pub fn open_log(
     disk: &Arc<dyn Disk>,
-    path: &Path,
+    data_dir: &Path,
     config: &LogConfig,
     recovery: &Recovery<'_>,
 ) -> Result<(LogWriter, RecoveredGroup)> {
-    let open = || log::open(disk.clone(), path, config.clone()).context("cannot open the log");
+    let path = &data_dir.join("log");
+    let check_end = |last_index| log_end::check(data_dir, last_index);
+    let open = || {
+        log::open_checked(disk.clone(), path, config.clone(), GROUP, check_end).context("cannot open the log")
+    };
+
     let mut opened = match open() {
         Err(error) => {
             let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {

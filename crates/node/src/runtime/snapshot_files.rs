@@ -171,13 +171,7 @@ impl SnapshotDirectory {
     /// Returns the catalog of a snapshot. An error means that the file is intact but does not match this
     /// database.
     fn catalog_of(&self, snapshot: &Snapshot) -> Result<Arc<Catalog>> {
-        ensure!(
-            !snapshot.head.database.conflicts_with(self.database),
-            "{} belongs to another database; if the snapshots are on a separate disk, check that the \
-             correct one is mounted",
-            snapshot.path.display()
-        );
-
+        check_database(snapshot, self.database)?;
         catalog_of(&snapshot.head.manifest)
             .with_context(|| format!("{} was written for an unknown schema", snapshot.path.display()))
     }
@@ -246,6 +240,18 @@ impl SnapshotDirectory {
         };
         Ok(self.disk.list(&self.path)?.into_iter().rfind(is_match))
     }
+}
+
+/// Fails if `snapshot` does not belong to `database`.
+pub fn check_database(snapshot: &Snapshot, database: DatabaseId) -> Result<()> {
+    ensure!(
+        !snapshot.head.database.conflicts_with(database),
+        "{} belongs to another database; if the snapshots are on a separate disk, check that the \
+         correct one is mounted",
+        snapshot.path.display()
+    );
+
+    Ok(())
 }
 
 /// Returns whether an error is due to permissions or resources, and so does not indicate corruption.
