@@ -112,12 +112,13 @@ impl Verify {
         }
 
         let group = groups.iter().find(|group| group.group == GROUP);
-        if let Some(data_dir) = log.parent() {
+        if let Some(data_dir) = std::path::absolute(&log)?.parent() {
             log_end::check(data_dir, group.map_or(0, RecoveredGroup::last_index))?;
         }
 
+        let is_data_dir = log != self.dir;
         if let Some(group) = group
-            && snapshots.is_dir()
+            && is_data_dir
         {
             check_snapshots(group, &self.dir, database)?;
         }

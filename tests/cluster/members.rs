@@ -244,6 +244,10 @@ fn member_with_truncated_log_does_not_start() {
         assert!(run_failing(node, arguments).contains("the end of the log is corrupt"), "{arguments:?}");
     }
 
+    let mut from_log = node.command(&["log", "verify", "."]);
+    let verified = from_log.current_dir(path.parent().unwrap()).output().unwrap();
+    assert!(String::from_utf8_lossy(&verified.stderr).contains("the end of the log is"), "{verified:?}");
+
     let remaining_bytes = fs::metadata(path).unwrap().len();
     assert_eq!(remaining_bytes, offset as u64, "the rest of the record is kept for manual recovery");
 }

@@ -138,6 +138,22 @@ fn snapshots_of_idle_server_compact_log() {
 
 /// The two databases have identical histories, so their files differ only in the database ID.
 #[test]
+fn verification_fails_without_the_snapshot_directory() {
+    let mut server = Server::start();
+    for round in 1..=3 {
+        recharge(&server, round);
+        take_snapshot(&server);
+    }
+    assert!(server.stop().success());
+
+    let verify = || server.command(&["log", "verify", "data"]).output().unwrap();
+    assert!(verify().status.success());
+
+    fs::remove_dir_all(server.data_directory().join("snapshots")).unwrap();
+    assert!(!verify().status.success());
+}
+
+#[test]
 fn log_and_snapshots_of_another_database_are_rejected() {
     let [mut node, other] = [(); 2].map(|()| {
         let mut server = Server::start();
