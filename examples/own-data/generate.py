@@ -6,10 +6,10 @@ weeks. docs/guides/own-data.md uses the file.
 
 import csv
 import random
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 DAYS, CUSTOMERS, TERMINALS = 56, 150, 60
-START = datetime.now(timezone.utc) - timedelta(days=DAYS)
+START = datetime.now(UTC) - timedelta(days=DAYS)
 
 random.seed(1)
 compromised = {terminal: terminal * 8 - 5 for terminal in range(7)}

@@ -11,7 +11,7 @@ import socket
 import tempfile
 import threading
 import unittest
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -105,7 +105,7 @@ class ClientTest(unittest.TestCase):
                 result = self.client.import_events("shop.payments", events)
             self.assertEqual((result.imported, result.duplicates), expected)
             self.assertEqual(list(result.rejected.payment_id), [4])
-        labels = [Label(1, "fraud", datetime(2026, 1, 5, tzinfo=timezone.utc)), Label(99, "fraud")]
+        labels = [Label(1, "fraud", datetime(2026, 1, 5, tzinfo=UTC)), Label(99, "fraud")]
         with self.assertWarnsRegex(UserWarning, "99"):
             self.assertEqual(self.client.label("shop.payments", labels).unknown, ["99"])
         labels = pandas.DataFrame({"id": [2], "label": ["fraud"]})
@@ -142,7 +142,7 @@ class ClientTest(unittest.TestCase):
         )
 
         training = self.client.training_set("shop.refunds")
-        self.assertEqual(training.frame["at"][0], datetime(2026, 1, 2, 10, 30, tzinfo=timezone.utc))
+        self.assertEqual(training.frame["at"][0], datetime(2026, 1, 2, 10, 30, tzinfo=UTC))
         self.assertEqual(list(training.frame["is_fraud"].isna()), [False, False, True, False])
         self.assertEqual(list(training.X["refunded"]), [1234.5, 2, 4])
         self.assertEqual(list(training.y), [1, 0, 0])

@@ -1,7 +1,5 @@
 """The client and its result types."""
 
-from __future__ import annotations
-
 import base64
 import io
 import itertools
@@ -13,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
 from ._training import TrainingSet, read_training_set
@@ -124,7 +122,7 @@ class Client:
             [urls] if isinstance(urls, str) else urls, headers, tls, timeout, retry_for
         )
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,7 +1,5 @@
 """Reads training sets and saves trained models into a pack."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

@@ -1,7 +1,5 @@
 """HTTP requests with retries and failover. Every request sent through this module is idempotent."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import random

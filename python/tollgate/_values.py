@@ -1,7 +1,5 @@
 """Converts Python, NumPy and pandas values to JSON, without importing NumPy or pandas."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import date

@@ -3,7 +3,7 @@
 import asyncio
 import io
 import sys
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from uuid import UUID
 
@@ -15,7 +15,7 @@ import psycopg2
 import sqlalchemy
 
 URL = sys.argv[1]
-OPENED = datetime(2026, 3, 1, 12, 30, 0, 250000, timezone.utc)
+OPENED = datetime(2026, 3, 1, 12, 30, 0, 250000, UTC)
 ANN = (1, "Ann", 2, Decimal("-12345.067"), 0.5, OPENED, b"\x00\xff")
 BOB = (2, 'B\to,"b"', None, None, None, None, None)
 ALL = "SELECT * FROM accounts ORDER BY id"

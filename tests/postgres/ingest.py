@@ -3,7 +3,7 @@
 import asyncio
 import io
 import sys
-from datetime import date, datetime, time, timezone
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from unittest import TestCase
 
@@ -16,7 +16,7 @@ import sqlalchemy
 
 URL = sys.argv[1]
 NOON = datetime(2026, 3, 1, 12, 0, 0, 250000)
-NOON_UTC = NOON.replace(tzinfo=timezone.utc)
+NOON_UTC = NOON.replace(tzinfo=UTC)
 ROWS = [(n, f'a\t,"{n}\n', Decimal("1.50"), NOON_UTC) for n in range(1000)] + [(1000, None, None, None)]
 equal, raises = TestCase().assertEqual, TestCase().assertRaises
 db = psycopg.connect(URL, autocommit=True)

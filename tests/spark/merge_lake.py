@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import time
 import unittest
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pyarrow as pa
@@ -126,7 +126,7 @@ class MergeLake(unittest.TestCase):
         pay(id="third", account="bob", cents=3)
         run("sql", f"INSERT INTO scores VALUES ('{ERASED}', 98765)")
         run("rules", "edit-list", "blocked", ERASED)
-        label("shop.pay", "second", "fraud", datetime.now(timezone.utc).isoformat())
+        label("shop.pay", "second", "fraud", datetime.now(UTC).isoformat())
         await_export(lake, "first", "second", "third", "98765", "fraud", "blocked")
 
         merge_lake(spark, str(lake), "tables")
@@ -138,7 +138,7 @@ class MergeLake(unittest.TestCase):
         widen()
         pay(id="fourth", account="ann", cents=2**40, shop="corner")
         pay(id="fifth", account=ERASED, cents=5)
-        known = datetime.now(timezone.utc)
+        known = datetime.now(UTC)
         label("shop.pay", "first", "chargeback", known.isoformat())
         await_export(lake, "fourth", "fifth", "chargeback")
         run("rules", "erase", "shop", "payer", ERASED)
@@ -157,14 +157,14 @@ class MergeLake(unittest.TestCase):
     def test_repeated_files_restores_and_changed_types(self) -> None:
         def write(path: str, **columns: object) -> None:
             Path("copy", path).parent.mkdir(parents=True, exist_ok=True)
-            row = {"tollgate_source": "s", "tollgate_time": datetime.now(timezone.utc)} | columns
+            row = {"tollgate_source": "s", "tollgate_time": datetime.now(UTC)} | columns
             pq.write_table(pa.Table.from_pylist([row]), f"copy/{path}.parquet")
 
         def batch(number: int, value: object) -> None:
             write(f"log/tollgate_date=2026-03-01/{number}", tollgate_batch=number, value=value)
 
         def restore(name: str, after: int, before: int) -> None:
-            now = datetime.now(timezone.utc)
+            now = datetime.now(UTC)
             write(f"tollgate_restores/{name}", after_batch=after, before_batch=before, restored_at=now)
 
         batch(1, 1)

@@ -9,7 +9,7 @@ import sys
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,7 @@ from tollgate.spark import RejectedRowsError, SequentialPolicyError, TaskError, 
 
 TOLLGATE = os.environ["TOLLGATE"]
 PACKS = Path(__file__).parents[2] / "procedures" / "packs"
-START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+START = datetime(2026, 1, 1, tzinfo=UTC)
 
 SCHEMA = """
 CREATE TABLE payments (customer_id INTEGER NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,

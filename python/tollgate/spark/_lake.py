@@ -1,7 +1,5 @@
 """Reads a Parquet export, whose labels, erasures and restores are in files of their own."""
 
-from __future__ import annotations
-
 import warnings
 from collections import defaultdict
 from functools import reduce

@@ -4,8 +4,6 @@ Spark moves opaque blocks of events between buckets, and the `tollgate` executab
 crates/analysis/src/offline/distributed.rs describes the steps.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import secrets
@@ -13,7 +11,7 @@ import warnings
 import weakref
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -210,8 +208,8 @@ def _microseconds(name: str, time: datetime | None) -> int | None:
     if time is None:
         return None
     if time.tzinfo is None:
-        raise ValueError(f"{name} has no time zone; add one, such as tzinfo=timezone.utc")
-    return (time - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1)
+        raise ValueError(f"{name} has no time zone; add one, such as tzinfo=UTC")
+    return (time - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1)
 
 
 def _partition_labels(count: int) -> list[int]:

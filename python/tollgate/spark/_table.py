@@ -4,8 +4,6 @@ Every step can be repeated, and the exported files are removed last. A run that 
 by the next one.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Pipes Arrow batches through `tollgate rules task`, on the driver or on an executor."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

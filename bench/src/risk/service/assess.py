@@ -5,7 +5,7 @@ import os
 import time
 import uuid
 from contextlib import asynccontextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import asyncpg
@@ -145,7 +145,7 @@ async def record(payment: Payment, assessment: Assessment):
 
 @app.post("/api/v1/risk/assess")
 async def assess(payment: Payment, background: BackgroundTasks) -> Assessment:
-    started, now, findings = time.perf_counter(), datetime.now(timezone.utc), Findings()
+    started, now, findings = time.perf_counter(), datetime.now(UTC), Findings()
     check_amount(payment, findings)
     await check_velocity(payment, now, findings)
     await check_blacklist(payment, findings)
@@ -170,4 +170,4 @@ async def assess(payment: Payment, background: BackgroundTasks) -> Assessment:
 
 @app.get("/api/v1/health")
 async def health() -> dict[str, Any]:
-    return {"status": "healthy", "timestamp": datetime.now(timezone.utc)}
+    return {"status": "healthy", "timestamp": datetime.now(UTC)}
