@@ -21,9 +21,9 @@ static const char none = NONE;
 static const volatile char *fault = &none;
 static long clock_offset_s;
 
-__attribute__((constructor)) static void map_fault(void) {
+[[gnu::constructor]] static void map_fault() {
     int file = open("fault", O_RDONLY);
-    fault = mmap(0, 1, PROT_READ, MAP_SHARED, file, 0);
+    fault = mmap(nullptr, 1, PROT_READ, MAP_SHARED, file, 0);
     if (fault == MAP_FAILED) abort();
     close(file);
 

@@ -28,7 +28,7 @@ pub(crate) enum Fault {
 /// Returns settings that enable fault injection. Restarting the server clears the fault.
 pub(crate) fn settings() -> Settings {
     let shell = concat!(
-        "head -c 1 /dev/zero >fault; cc -shared -fPIC -o faults.so '",
+        "head -c 1 /dev/zero >fault; cc -std=c23 -shared -fPIC -o faults.so '",
         env!("CARGO_MANIFEST_DIR"),
         "/tests/support/faults.c' -ldl || exit; export LD_PRELOAD=./faults.so"
     );

@@ -42,7 +42,9 @@ impl LocalCluster {
         let source = directory.path().join("slow_disk.c");
         let library = directory.path().join("slow_disk.so");
         std::fs::write(&source, include_str!("slow_disk.c"))?;
-        process::run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source))?;
+        process::run(
+            Command::new("cc").args(["-std=c23", "-shared", "-fPIC", "-o"]).arg(&library).arg(source),
+        )?;
 
         let seeds: Vec<_> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
         let mut nodes = Vec::new();

@@ -12,9 +12,9 @@
 
 static volatile uint32_t *delay_ms;
 
-__attribute__((constructor)) static void map_delay(void) {
+[[gnu::constructor]] static void map_delay() {
     int file = open(getenv("BENCH_SYNC_DELAY"), O_RDONLY);
-    delay_ms = mmap(0, sizeof *delay_ms, PROT_READ, MAP_SHARED, file, 0);
+    delay_ms = mmap(nullptr, sizeof *delay_ms, PROT_READ, MAP_SHARED, file, 0);
     if (delay_ms == MAP_FAILED) abort();
     close(file);
 }
