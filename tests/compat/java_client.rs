@@ -23,7 +23,7 @@ fn run_all(version: &str) {
 }
 
 #[test]
-fn version_13() {
+fn version_16() {
     run_all(tools::JAVA_CLIENT_VERSIONS[0]);
 }
 

@@ -9,8 +9,8 @@
   <dependencies>
     <dependency>
       <groupId>io.delta</groupId>
-      <artifactId>delta-spark_2.13</artifactId>
-      <version>4.0.1</version>
+      <artifactId>delta-spark_4.3_2.13</artifactId>
+      <version>4.5.0</version>
       <!-- Spark has the other dependencies. -->
       <exclusions>
         <exclusion>
@@ -22,7 +22,7 @@
     <dependency>
       <groupId>io.delta</groupId>
       <artifactId>delta-storage</artifactId>
-      <version>4.0.1</version>
+      <version>4.5.0</version>
       <exclusions>
         <exclusion>
           <groupId>*</groupId>
@@ -33,7 +33,7 @@
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
-      <version>42.7.8</version>
+      <version>42.7.15</version>
     </dependency>
   </dependencies>
 
@@ -42,7 +42,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.6.0</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

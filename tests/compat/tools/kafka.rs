@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-pub(crate) const JAVA_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
+pub(crate) const JAVA_VERSIONS: [&str; 3] = ["2.3.0", "3.9.2", "4.4.0"];
 
 /// The Python clients and their test programs.
 pub(crate) const PYTHON_CLIENTS: [(&str, &str); 6] = [

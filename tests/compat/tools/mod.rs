@@ -14,7 +14,7 @@ use std::{
     process::Command,
 };
 
-pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
+pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["16.0.0", "11.4.2"];
 
 /// JVM options that disable the optimizing compiler and concurrent GC, which do not pay off in short runs.
 pub(crate) const SHORT_LIVED_JVM: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];

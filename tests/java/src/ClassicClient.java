@@ -116,8 +116,15 @@ public final class ClassicClient {
     }
 
     /** Logs in with the legacy SHA-1 password hash. */
+    @SuppressWarnings("deprecation")
     private static void sha1Login(String server) throws Exception {
-        ClientConfig config = new ClientConfig("bob", "secret", null, org.voltdb.client.ClientAuthScheme.HASH_SHA1);
+        ClientConfig config;
+        try {
+            config = new ClientConfig("bob", "secret", null, org.voltdb.client.ClientAuthScheme.HASH_SHA1);
+        } catch (IllegalArgumentException _) {
+            // Version 16 supports only SHA-256.
+            return;
+        }
         Client client = ClientFactory.createClient(config);
         client.createConnection(server);
         Checks.succeeded(client.callProcedure("@Ping"));

@@ -69,8 +69,13 @@ public final class NewClient {
     }
 
     private static void options(Client2 client) throws Exception {
-        Client2CallOptions options = new Client2CallOptions().requestPriority(1)
+        Client2CallOptions options = new Client2CallOptions()
             .queryTimeout(1500, TimeUnit.MILLISECONDS).clientTimeout(60, TimeUnit.SECONDS);
+        try {
+            Client2CallOptions.class.getMethod("requestPriority", int.class).invoke(options, 1);
+        } catch (NoSuchMethodException _) {
+            // Version 16 has no request priorities.
+        }
         Checks.assertRow(Checks.onlyRow(client.callProcedureSync(options, "EVERY_TYPE.select", 1)), 1);
     }
 

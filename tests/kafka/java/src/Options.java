@@ -53,6 +53,9 @@ final class Options {
             settings.put("sasl.jaas.config",
                     "org.apache.kafka.common.security." + module + " required username=\""
                     + named.get("--user") + "\" password=\"" + named.get("--password") + "\";");
+            if (isClientVersion2()) {
+                settings.put("sasl.client.callback.handler.class", Credentials.class.getName());
+            }
         }
         if (ca != null) {
             settings.put("ssl.truststore.location", trustStore(ca));
@@ -63,6 +66,14 @@ final class Options {
             settings.put(overrides[position], overrides[position + 1]);
         }
         return settings;
+    }
+
+    private static boolean isClientVersion2() throws Exception {
+        Properties build = new Properties();
+        try (InputStream in = Options.class.getResourceAsStream("/kafka/kafka-version.properties")) {
+            build.load(in);
+        }
+        return build.getProperty("version").startsWith("2.");
     }
 
     /** Converts the CA certificate to a PKCS12 trust store, because clients before 2.7 cannot read PEM. */
