@@ -4,11 +4,11 @@
 
 use crate::{
     previous_release,
-    steps::{Steps, Workspace, run_checked},
+    steps::{Steps, Workspace, capture_stdout, run_checked},
     suites::Tier,
     tools_kafka, tools_packages,
 };
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use std::{
     fs,
     path::Path,
@@ -21,14 +21,25 @@ pub(crate) struct Program {
     pub package: &'static str,
 }
 
-const PROGRAMS: [Program; 10] = [
+/// The Python version of the virtual environments. PySpark, pandas 2 and lz4 have no builds for 3.15 yet.
+pub(crate) const PYTHON_VERSION: &str = include_str!("../../../.python-version").trim_ascii();
+
+/// The toolchains whose Debian packages are too old: the name, the minimum version, and a shell command whose
+/// output starts with the installed version, after any text without digits.
+const TOOLCHAINS: [(&str, &str, &str); 6] = [
+    ("GCC", "16", "cc -dumpversion"),
+    ("Go", "1.27", "go version"),
+    ("the JDK", "25", "javac -version"),
+    ("Maven", "3.10", "mvn --batch-mode --version"),
+    ("Node.js with npm", "26", "npm --version >/dev/null && node --version"),
+    ("Python with venv", PYTHON_VERSION, "python3 -c 'import venv, ensurepip, sqlite3' && python3 --version"),
+];
+
+const PROGRAMS: [Program; 7] = [
     // librdkafka is built from its source, with OpenSSL.
     Program { probe: &["sh", "-c", "make --version && c++ --version"], package: "build-essential" },
     Program { probe: &["pkg-config", "--version"], package: "pkg-config" },
     Program { probe: &["pkg-config", "--exists", "openssl"], package: "libssl-dev" },
-    Program { probe: &["python3", "-c", "import venv, ensurepip, sqlite3"], package: "python3-venv" },
-    Program { probe: &["javac", "-version"], package: "default-jdk-headless" },
-    Program { probe: &["mvn", "--version"], package: "maven" },
     Program { probe: &["curl", "--version"], package: "curl" },
     // The headless shell omits the browser UI, which takes longer to start than the pages under test.
     Program { probe: &["chromium-headless-shell", "--version"], package: "chromium-headless-shell" },
@@ -52,23 +63,23 @@ const PYARROW: [&str; 7] = [
     "pandas==3.1.2",
     "psycopg[binary]==3.3.11",
     "psycopg2-binary==2.9.13",
-    "SQLAlchemy==2.1.10",
+    "SQLAlchemy==2.1.11",
 ];
 
 /// The build backend, type checker and dependencies of `python/` and its guide. They share pyarrow's
 /// environment.
 const PYTHON_PACKAGE: [&str; 6] =
-    ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.9.1", "urllib3", "xgboost-cpu==3.2.0"];
+    ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.10.0", "urllib3", "xgboost-cpu==3.4.1"];
 
-/// The `spark` extra of `python/`. Spark 4.0 does not support pandas 3, so it has its own environment.
-const SPARK: [&str; 4] = ["pyspark==4.0.1", "pandas<3", "pyarrow==27.0.0", "urllib3"];
+/// The `spark` extra of `python/`. Spark 4.3 does not fully support pandas 3, so it has its own environment.
+const SPARK: [&str; 4] = ["pyspark==4.3.0", "pandas==2.3.3", "pyarrow==27.0.0", "urllib3"];
 
 /// The OpenAPI client generator and validator for `tests/openapi`.
 const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-validator==0.9.0"];
 
 /// The VoltDB Java client versions: the latest on Maven Central and one from before the Java 17 rewrite.
 /// Their dependencies are in `tests/java/pom.xml`.
-pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
+pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["16.0.0", "11.4.2"];
 
 /// Installs the missing tools. If an installation fails, only the tests that need that tool fail.
 pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
@@ -79,6 +90,7 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
 /// are installed first because the build needs some of them.
 pub(crate) fn install_during(steps: &mut Steps<'_>, tier: Tier, work: impl FnOnce(&mut Steps<'_>)) {
     steps.step("Debian packages that the tests need", |_, _| install_programs());
+    steps.step("toolchain versions", |workspace, _| check_toolchains(workspace));
     steps.concurrently(|steps| download(steps, tier), work);
 }
 
@@ -141,6 +153,26 @@ pub(crate) fn is_root() -> bool {
     probe_succeeds(&["sh", "-c", "test $(id -u) = 0"])
 }
 
+/// Fails with a list of the toolchains that are missing or too old.
+fn check_toolchains(workspace: &Workspace) -> Result<()> {
+    let mut missing = Vec::new();
+    for (name, minimum, script) in TOOLCHAINS {
+        let output = capture_stdout(Command::new("sh").args(["-c", script]).current_dir(&workspace.root));
+        if !output.is_ok_and(|output| first_version(&output) >= first_version(minimum)) {
+            missing.push(format!("{name} {minimum} or later"));
+        }
+    }
+
+    ensure!(missing.is_empty(), "missing or outdated toolchains; install {}", missing.join(", "));
+    Ok(())
+}
+
+/// Returns the components of the first version number in `text`.
+fn first_version(text: &str) -> Vec<u32> {
+    let start = text.trim_start_matches(|character: char| !character.is_ascii_digit());
+    start.split(|character: char| !character.is_ascii_digit()).map_while(|part| part.parse().ok()).collect()
+}
+
 fn install_programs() -> Result<()> {
     let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS).chain(&tools_packages::PROGRAMS);
     let missing: Vec<&str> =
@@ -172,8 +204,8 @@ pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
 /// Creates a Python virtual environment with `packages` under the tools directory.
 pub(crate) fn install_python(workspace: &Workspace, directory: &str, packages: &[&str]) -> Result<()> {
     let directory = workspace.tools().join(directory);
-    install_once(&directory, &packages.join(" "), || {
-        run_checked(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&directory))?;
+    install_once(&directory, &format!("{PYTHON_VERSION} {}", packages.join(" ")), || {
+        run_checked(venv(workspace).arg("--without-pip").arg(&directory))?;
         // Skip bytecode compilation, because most modules are never imported.
         run_checked(
             pip(workspace)?.arg("--python").arg(&directory).args(["install", "--no-compile"]).args(packages),
@@ -181,24 +213,23 @@ pub(crate) fn install_python(workspace: &Workspace, directory: &str, packages: &
     })
 }
 
+/// Returns a command that creates a virtual environment. It runs in the workspace's root, where version
+/// managers such as pyenv find `.python-version`.
+fn venv(workspace: &Workspace) -> Command {
+    let mut python = Command::new("python3");
+    python.args(["-m", "venv"]).current_dir(&workspace.root);
+    python
+}
+
 /// Returns a command for the pip that all environments share. Installing pip into each would be slower than
 /// installing most of their packages.
 pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
-    /// The first version that supports `--python`.
-    const VERSION: &str = "pip>=22.3";
-
     let directory = workspace.tools().join("pip");
-    let pip = || {
-        let mut pip = Command::new(directory.join("bin/python"));
-        pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]);
-        pip
-    };
+    install_once(&directory, PYTHON_VERSION, || run_checked(venv(workspace).arg(&directory)))?;
 
-    install_once(&directory, VERSION, || {
-        run_checked(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
-        run_checked(pip().args(["install", VERSION]))
-    })?;
-    Ok(pip())
+    let mut pip = Command::new(directory.join("bin/python"));
+    pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]);
+    Ok(pip)
 }
 
 fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
@@ -259,6 +290,14 @@ mod tests {
         install_once(&directory, "two", fill).unwrap();
         assert_eq!(fills.get(), 2);
         fs::remove_dir_all(&directory).unwrap();
+    }
+
+    #[test]
+    fn versions_are_compared_numerically() {
+        assert_eq!(first_version("go version go1.27.5 linux/amd64"), [1, 27, 5]);
+        assert!(first_version("Apache Maven 3.9.11 (3e54c93a)") < first_version("3.10"));
+        assert!(first_version("v26.0.0") >= first_version("26"));
+        assert!(first_version("no version") < first_version("16"));
     }
 
     #[test]

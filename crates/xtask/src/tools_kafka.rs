@@ -9,13 +9,9 @@ use crate::{
 use anyhow::{Context as _, Result};
 use std::{fs, path::Path, process::Command};
 
-/// The required Debian packages: kcat and the toolchains for the test clients.
-pub(crate) const PROGRAMS: [Program; 10] = [
+/// The required Debian packages: kcat and the build dependencies of librdkafka's tests.
+pub(crate) const PROGRAMS: [Program; 7] = [
     Program { probe: &["kcat", "-V"], package: "kcat" },
-    Program { probe: &["node", "--version"], package: "nodejs" },
-    Program { probe: &["npm", "--version"], package: "npm" },
-    Program { probe: &["go", "version"], package: "golang-go" },
-    // librdkafka's tests are built from source.
     Program { probe: &["c++", "--version"], package: "g++" },
     Program { probe: &["make", "--version"], package: "make" },
     Program { probe: &["test", "-e", "/usr/include/openssl/ssl.h"], package: "libssl-dev" },
@@ -25,21 +21,21 @@ pub(crate) const PROGRAMS: [Program; 10] = [
 ];
 
 /// The compression codecs for kafka-python, which are separate packages.
-const PYTHON_CODECS: [&str; 3] = ["python-snappy==0.7.3", "lz4==4.4.5", "zstandard==0.25.0"];
+const PYTHON_CODECS: [&str; 3] = ["python-snappy==0.7.3", "lz4==4.4.5", "zstandard==0.26.0"];
 
 /// The Python clients, as pairs of virtual environment name and packages.
 const PYTHON_CLIENTS: [(&str, &[&str]); 6] = [
-    ("confluent-kafka", &["confluent-kafka[avro,json,protobuf,schemaregistry]==2.16.1"]),
-    ("kafka-python-2.0", &["kafka-python==2.0.2", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
+    ("confluent-kafka", &["confluent-kafka[avro,json,protobuf,schemaregistry]==2.16.2"]),
+    ("kafka-python-2.0", &["kafka-python==2.0.6", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
     ("kafka-python-2.3", &["kafka-python==2.3.3", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
-    ("kafka-python-3.0", &["kafka-python==3.0.12", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
-    ("aiokafka", &["aiokafka==0.14.0", "cramjam==2.14.0"]),
-    ("faust-streaming", &["faust-streaming==0.15.3", "aiokafka==0.14.0", "cramjam==2.14.0"]),
+    ("kafka-python-3.0", &["kafka-python==3.0.13", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
+    ("aiokafka", &["aiokafka==0.15.0", "cramjam==2.15.1"]),
+    ("faust-streaming", &["faust-streaming==0.15.6", "aiokafka==0.15.0", "cramjam==2.15.1"]),
 ];
 
 /// The Apache Kafka Java client versions: the one in VoltDB's metro demo, a late 3.x release (4.0 dropped old
 /// protocol versions), and the latest.
-pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
+pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.2", "4.4.0"];
 
 /// The Python clients and the Java client version that the regular tests use.
 const REGULAR_CLIENTS: [&str; 3] = ["confluent-kafka", "faust-streaming", JAVA_CLIENT_VERSIONS[2]];

@@ -147,7 +147,7 @@ fn wheel_runs_the_demos_and_the_tutorial() {
     let platform = format!("-py3-none-linux_{}.whl", std::env::consts::ARCH);
     let system = System::debian(&artifact(&platform));
     let package = system.run(
-        "python3 -m venv venv
+        "/opt/python/bin/python3 -m venv venv
          venv/bin/pip install --quiet --no-index --find-links /opt/wheels /opt/*.whl
          venv/bin/python -c 'import tollgate; print(tollgate.__path__[0])'",
     );

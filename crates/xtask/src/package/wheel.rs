@@ -12,7 +12,7 @@ use std::{
 };
 
 /// The build frontend, the backend that `python/pyproject.toml` names, and the tool that retags a wheel.
-const TOOLS: [&str; 3] = ["build", "flit_core>=3.11", "wheel"];
+const TOOLS: [&str; 3] = ["build", "flit_core>=4.2", "wheel"];
 
 /// The staged files under `usr` that the wheel includes, at the same paths inside the package.
 const FILES: [&str; 4] =
@@ -21,7 +21,7 @@ const FILES: [&str; 4] =
 /// Installs the tools that build the wheel, unless they are present. Returns their Python interpreter.
 pub(crate) fn install_tools(workspace: &Workspace) -> Result<PathBuf> {
     install_python(workspace, "wheel", &TOOLS)
-        .context("building the wheel requires Python with the venv module (python3-venv)")?;
+        .context("building the wheel requires Python with the venv module")?;
     Ok(workspace.tools().join("wheel/bin/python"))
 }
 
