@@ -6,7 +6,7 @@ import { duration } from "../../lib/format.js";
 import { apiPath, get } from "../../lib/http.js";
 import { consoleUrl } from "../../lib/links.js";
 import { navigate } from "../../lib/router.js";
-import { html, useEffect, useState } from "../../vendor/preact.js";
+import { html, useEffect, useLayoutEffect, useState } from "../../vendor/preact.js";
 import { CasePane } from "./case-pane.js";
 import { claim, isAvailable, withAuthor } from "./claims.js";
 import { QueueList } from "./queue-list.js";
@@ -18,7 +18,7 @@ const urlOf = (id) => consoleUrl(["cases", id].filter(Boolean)) + location.searc
 export function Workspace({ id, queue, declared, filter, list, counts }) {
   const [state] = useState({ skipped: new Set(), moves: 0 });
   // Without the undo button, there is no reason to wait.
-  useEffect(() => () => void verdicts.send(), []);
+  useLayoutEffect(() => () => void verdicts.send(), []);
 
   /** Opens the first case that no other analyst has. Skipped cases come last. */
   async function next() {
