@@ -21,7 +21,7 @@ pub(crate) struct Program {
     pub package: &'static str,
 }
 
-/// The Python version of the virtual environments. PySpark, pandas 2 and lz4 have no builds for 3.15 yet.
+/// The Python version of the virtual environments. There are no 3.15 wheels of lz4 and pandas 2.
 pub(crate) const PYTHON_VERSION: &str = include_str!("../../../.python-version").trim_ascii();
 
 /// The toolchains whose Debian packages are too old: the name, the minimum version, and a shell command whose
