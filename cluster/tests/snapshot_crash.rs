@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tollgate_cluster::{
     DatabaseId,
     faulty_disk::{CrashRetention, FaultyDisk},

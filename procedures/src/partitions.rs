@@ -105,7 +105,7 @@ impl FromIterator<u16> for PartitionSet {
 pub struct Footprint {
     pub partitions: PartitionSet,
     /// The distinct hashes of the keys.
-    pub keys: SmallVec<[u64; 4]>,
+    pub keys: SmallVec<u64, 4>,
     /// Set only by policies.
     pub event: Option<RoutedEvent>,
 }
@@ -118,7 +118,7 @@ pub struct RoutedEvent {
     /// The hash of the event's ID.
     pub decision_id: Option<[u8; 16]>,
     /// The rows to prefetch into the CPU cache before the transaction runs.
-    pub lookups: SmallVec<[Lookup; 6]>,
+    pub lookups: SmallVec<Lookup, 6>,
 }
 
 /// A key that a transaction will look up.

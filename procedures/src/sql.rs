@@ -366,7 +366,7 @@ impl Body {
     }
 
     /// Decodes the parameters into `data`. Returning a `SmallVec` would copy its entire inline buffer.
-    fn read(&self, bytes: &[u8], data: &mut SmallVec<[Datum; 8]>) -> Result<(), ParameterError> {
+    fn read(&self, bytes: &[u8], data: &mut SmallVec<Datum, 8>) -> Result<(), ParameterError> {
         let mut reader = ParamReader::new(bytes)?;
         if reader.total() != self.parameters.len() {
             return Err(ParameterError::count(&self.name, self.parameters.len(), reader.total()));

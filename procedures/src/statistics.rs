@@ -16,7 +16,7 @@ pub struct CountedDecision {
     pub outcome: Outcome,
     pub decided_us: i64,
     /// The indexes of the rules that matched.
-    pub hits: SmallVec<[u16; 8]>,
+    pub hits: SmallVec<u16, 8>,
     /// The key of the policy's first entity, if any rule matched.
     pub customer: Option<Value>,
 }

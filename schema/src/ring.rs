@@ -206,15 +206,15 @@ pub fn token_of_int(key: i64) -> i32 {
 pub fn token_of_bytes(key: &[u8]) -> i32 {
     let mut h1 = 0u64;
     let mut h2 = 0u64;
-    let mut blocks = key.chunks_exact(16);
-    for block in &mut blocks {
+    let (blocks, tail) = key.as_chunks::<16>();
+    for block in blocks {
         h1 = (h1 ^ mix_k1(word(&block[..8]))).rotate_left(27).wrapping_add(h2);
         h1 = h1.wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 = (h2 ^ mix_k2(word(&block[8..]))).rotate_left(31).wrapping_add(h1);
         h2 = h2.wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
 
-    let (low, high) = blocks.remainder().split_at(blocks.remainder().len().min(8));
+    let (low, high) = tail.split_at(tail.len().min(8));
     h1 ^= mix_k1(word(low)) ^ key.len() as u64;
     h2 ^= mix_k2(word(high)) ^ key.len() as u64;
     finish_h1(h1, h2)
@@ -261,7 +261,7 @@ fn avalanche(mut k: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     #[test]
     fn lookup_matches_advertised_tokens() {

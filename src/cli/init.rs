@@ -122,7 +122,8 @@ mod tests {
     fn the_example_is_opt_in_and_custom_schemas_are_enabled() {
         let setting = |program: &Program, example| {
             let temporary = tempfile::tempdir().unwrap();
-            Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
+            let exit_code = Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
+            assert_eq!(exit_code, ExitCode::SUCCESS);
             Some(Config::load(Some(&temporary.path().join("tollgate.toml"))).unwrap().compiled_schemas)
         };
 
@@ -139,9 +140,8 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("tollgate.toml");
         let init = || {
-            Init { dir: temporary.path().into(), config: None, example: None }
-                .run(&Program::Standard)
-                .unwrap();
+            let command = Init { dir: temporary.path().into(), config: None, example: None };
+            assert_eq!(command.run(&Program::Standard).unwrap(), ExitCode::SUCCESS);
             Config::load(Some(&path)).unwrap()
         };
 
@@ -183,8 +183,8 @@ mod tests {
 
         let init =
             || Init { dir: ".".into(), config: Some(path.clone()), example: None }.run(&Program::Standard);
-        init().unwrap();
-        init().unwrap();
+        assert_eq!(init().unwrap(), ExitCode::SUCCESS);
+        assert_eq!(init().unwrap(), ExitCode::SUCCESS);
         fs::rename(data.join("new"), data.join("something")).unwrap();
         assert!(init().unwrap_err().to_string().contains("not empty"));
     }

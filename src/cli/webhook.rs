@@ -144,7 +144,7 @@ impl Webhook {
             }
             Action::Test(target) => {
                 let result: WebhookTestResult = target.api.post_empty(&target.path("test"))?;
-                target.api.print(&result, |result| match &result.failure {
+                target.api.print_response(&result, |result| match &result.failure {
                     Some(failure) => format!("not delivered: {failure}"),
                     None => format!("delivered: HTTP status {}", cell(&result.response_status)),
                 })?;

@@ -29,7 +29,7 @@ struct Step {
 
 fn parse_steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    for pair in page.split("```").collect::<Vec<_>>().chunks_exact(2) {
+    for pair in page.split("```").collect::<Vec<_>>().as_chunks::<2>().0 {
         let (language, block) = pair[1].split_once('\n').unwrap();
         for (instruction, redirect) in [("Create `", ">"), ("Append to `", ">>")] {
             let prose = pair[0].trim_end().strip_suffix("`:");

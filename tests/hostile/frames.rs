@@ -2,7 +2,7 @@
 
 use super::{raw, resident_bytes, under_attack};
 use crate::support::Server;
-use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::{io::Write as _, net::TcpStream};
 
 const GRACEFUL_FAILURE: i8 = -2;

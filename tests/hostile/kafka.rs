@@ -6,7 +6,7 @@ use crate::support::{
     kafka_client::{self, KafkaClient, PRODUCE_VERSION, batch, produce_request, recharge},
     line, wait,
 };
-use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::{io::Write as _, net::Shutdown, time::Duration};
 use tollgate_protocol::kafka::{
     messages::{

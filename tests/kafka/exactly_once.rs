@@ -4,7 +4,7 @@
 //! test thread with a manually driven log. A batch is normally split across partitions, each of which may
 //! reject or miss its part. A batch for a multi-partition procedure is accepted or rejected as a whole.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},

@@ -9,7 +9,7 @@ use crate::support::{
     kafka_client::{self, KafkaClient, PRODUCE_VERSION, batch, produce_request},
     line, wait,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::{
     collections::VecDeque,
     io::{self, Write as _},

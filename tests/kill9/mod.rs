@@ -10,7 +10,7 @@ mod load;
 use crate::support::{Server, Settings, line, stream, wait};
 use cards::{CARDS, Card};
 use load::Load;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::time::Duration;
 
 const LOADERS: usize = 3;

@@ -12,7 +12,7 @@ use crate::support::{
     cluster::{self, Cluster},
     http, stream, wait,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::{Map, Value as Json, json};
 use std::{
     fs,

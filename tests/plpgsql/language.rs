@@ -1,7 +1,7 @@
 //! Compilation errors, partitioning and limits, without a server.
 
 use super::TABLES;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_procedures::Kind;
 use tollgate_registry::{Registry, testing::Database};
 use tollgate_schema::{ddl, value::Value};

@@ -6,7 +6,7 @@ use crate::support::{
     Server, Settings,
     http::{self, PersistentConnection},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value as Json, json};
 use std::thread;
 use tollgate::testing::Database;

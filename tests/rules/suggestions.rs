@@ -1,7 +1,7 @@
 //! Tests of `rules suggest`, and of the rules that `rules new` learns.
 
 use crate::support::Server;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::Value as Json;
 use std::{fmt::Write, fs, process::Command};
 use tempfile::TempDir;

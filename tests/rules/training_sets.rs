@@ -2,7 +2,7 @@
 
 use super::write_pack;
 use crate::support::{Server, Settings};
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use serde_json::{Value as Json, json};
 use std::{
     fs::{self, File},

@@ -1,6 +1,6 @@
 //! A simulated system clock with skew and jumps, protected by the server's `ClockGuard`.
 
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use tollgate_cluster::consensus::Consensus;
 use tollgate_engine::engine::Engine;
 use tollgate_sys::clock_guard::{ClockGuard, Reading};

@@ -1,7 +1,7 @@
 //! The disk tier of a simulated node: the server's storage engine on the simulated disk, with tiny files.
 
 use super::member::SNAPSHOTS;
-use rand::{Rng as _, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 use std::{io, sync::Arc};
 use tollgate_cluster::faulty_disk::FaultyDisk;
 use tollgate_engine::{call::PartitionId, engine::Engine};

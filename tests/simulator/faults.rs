@@ -1,7 +1,7 @@
 //! Fault rates for one simulation run. They are derived from the seed, so that runs range from mild to
 //! severe.
 
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 /// Fault parameters. Probabilities are in thousandths, and times in microseconds.
 pub(super) struct Faults {

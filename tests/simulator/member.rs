@@ -3,7 +3,7 @@
 
 use super::{clock::Clock, disk_tier::SimulatedTier, snapshot_corruption};
 use bytes::Bytes;
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},

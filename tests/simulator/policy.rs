@@ -9,7 +9,7 @@ use crate::payments::{
     AUDIT_STREAM, PACK, Versions,
     model::{Call, Coverage, Decision, Model, Request, Row},
 };
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use std::collections::BTreeMap;
 use tollgate_procedures::{Abort, MultiTx, Procedure, tasks::Task as _};
 use tollgate_registry::{

@@ -5,7 +5,7 @@ use super::{
     member::{Member, PARTITIONS, SNAPSHOTS},
     workload::{self, Operation},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},

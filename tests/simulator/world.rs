@@ -14,7 +14,7 @@ use super::{
 };
 use crate::payments::model::Coverage;
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use std::{
     collections::BTreeMap,
     hash::{Hash, Hasher},

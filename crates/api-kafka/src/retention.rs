@@ -23,7 +23,7 @@ pub(crate) async fn run(broker: &Arc<KafkaBroker>) {
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut groups = GroupRetention::default();
-    for pass in 0_u64.. {
+    for pass in (0..COMPACT_EVERY).cycle() {
         interval.tick().await;
         removal::resume(broker).await;
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(broker: &Arc<KafkaBroker>) {
             tracing::debug!(%error, "cannot expire committed offsets; will retry");
         }
 
-        if pass.is_multiple_of(COMPACT_EVERY)
+        if pass == 0
             && let Err(error) = delete_dropped(broker).await
         {
             tracing::debug!(%error, "cannot delete records of dropped topics; will retry");
@@ -42,7 +42,7 @@ pub(crate) async fn run(broker: &Arc<KafkaBroker>) {
 
         for topic in broker.topics.all() {
             let mut result = enforce_retention(broker, &topic).await;
-            if pass.is_multiple_of(COMPACT_EVERY) && result.is_ok() {
+            if pass == 0 && result.is_ok() {
                 result = compact(broker, &topic).await;
             }
             if let Err(error) = result {

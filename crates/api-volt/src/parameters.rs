@@ -158,7 +158,7 @@ fn with_key_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use tollgate_schema::{codec::RawParam, types::VARCHAR_DEFAULT, value::Value};
 
     fn set(values: &[Value]) -> Vec<u8> {

@@ -300,7 +300,7 @@ fn sum_decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
 struct Distinct {
     small: [u64; 4],
     /// All other numbers, with duplicates. Unlike hashing, sorting has no input that makes it quadratic.
-    large: SmallVec<[i64; 16]>,
+    large: SmallVec<i64, 16>,
 }
 
 impl Distinct {

@@ -109,7 +109,7 @@ pub struct Template {
     /// The text with all placeholders removed.
     pub(crate) literal: String,
     /// The placeholders, each with the byte offset in `literal` at which its value is inserted.
-    pub values: SmallVec<[(u32, NodeId); 2]>,
+    pub values: SmallVec<(u32, NodeId), 2>,
 }
 
 /// The text that represents a missing value.

@@ -188,7 +188,7 @@ impl fmt::Debug for Timetable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     #[test]
     fn travel_times_match_floyd_warshall() {

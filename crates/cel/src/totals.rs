@@ -250,7 +250,7 @@ impl WindowTotals {
         }
     }
 
-    fn edges_us(&self, scope: &Scope<'_>) -> SmallVec<[i64; 16]> {
+    fn edges_us(&self, scope: &Scope<'_>) -> SmallVec<i64, 16> {
         let at_us = scope.at_us;
         let ranges = self.windows.iter().zip(&self.spans).map(|(windows, span)| match span {
             Some(span) => Ok(span.at(at_us)),

@@ -211,7 +211,7 @@ impl FrameBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     /// A reader that returns a few bytes at a time.
     struct Trickle<'a>(&'a [u8], SmallRng);

@@ -494,7 +494,7 @@ fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, now_us: i64) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use tollgate_procedures::Tx;
     use tollgate_registry::Registry;
     use tollgate_schema::{record::column_value, value::Value};

@@ -158,7 +158,7 @@ fn primary_key(identity: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeMap, sync::Arc};
     use tollgate_schema::codec::response::{self, Tables};
 

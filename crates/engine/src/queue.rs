@@ -435,7 +435,7 @@ impl<T: Default> Queue<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     const PARTITIONS: u16 = 8;
 

@@ -264,7 +264,7 @@ pub(crate) fn for_each_handle(mut frames: &[u8], mut visit: impl FnMut(i64)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use tollgate_schema::codec::response::{self, Response, Tables};
 
     /// The handle and success flag of each call, and the arrivals.

@@ -236,7 +236,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::collections::BTreeSet;
 
     const ROWS: u64 = 400;

@@ -118,7 +118,7 @@ pub(crate) fn put_hex(bytes: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     fn written(put: impl FnOnce(&mut Vec<u8>)) -> String {
         let mut out = b"x".to_vec();

@@ -161,7 +161,7 @@ impl<R> Merge<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::VecDeque, convert::Infallible};
 
     const NOW_MS: i64 = 1_000_000;

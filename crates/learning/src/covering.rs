@@ -412,7 +412,7 @@ impl<'e> Learner<'e> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     use std::convert::Infallible;
 
     const SCALES: [Scale; 3] = [Scale::Number, Scale::Category, Scale::Number];

@@ -149,7 +149,7 @@ fn common_categories<'a>(observations: &[&'a Observation]) -> Vec<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::{Observation::*, *};
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     type Source = fn(&mut SmallRng) -> Observation;
 

@@ -164,7 +164,7 @@ impl Estimate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     #[test]
     fn equal_weights_give_the_wilson_interval() {

@@ -126,7 +126,7 @@ impl Table {
         let capacity = self.engine.filter_capacity.load(Relaxed);
         let reserve = |used: u64| Some(used + self.filter_bytes()).filter(|&used| used <= capacity);
         let mut filter = self.filter.write();
-        if filter.is_none() && self.engine.filter_bytes.fetch_update(Relaxed, Relaxed, reserve).is_ok() {
+        if filter.is_none() && self.engine.filter_bytes.try_update(Relaxed, Relaxed, reserve).is_ok() {
             *filter = Some(lines);
         }
     }

@@ -6,7 +6,7 @@ mod model;
 use crate::{DataFiles, Engine, Purge, Sizes, Space, Tree};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
     io,

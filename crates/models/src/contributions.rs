@@ -131,7 +131,7 @@ impl Scorer {
         };
         let origins = row.iter().map(origin).collect::<Option<_>>()?;
 
-        let mut buffer = Buffer::from_slice(inputs);
+        let mut buffer = Buffer::from(inputs);
         model.run(&mut buffer);
         let row = row.iter().map(|operand| operand.get(&buffer)).collect();
         Some(Trees { forest, row, origins, inputs: inputs.len(), output, sign })

@@ -179,7 +179,7 @@ impl Forest {
 
     /// Returns each output's base value plus the selected leaves. A NaN input counts as missing.
     pub(crate) fn sums(&self, inputs: &[f64]) -> impl Iterator<Item = f64> + use<> {
-        let mut sums = SmallVec::<[i128; 4]>::from_slice(&self.bases);
+        let mut sums = SmallVec::<i128, 4>::from(self.bases.as_slice());
         let totals = sums.as_mut_slice();
         let mut add = |leaves: &[&Node]| {
             for weight in leaves.iter().flat_map(|leaf| leaf.weights()) {

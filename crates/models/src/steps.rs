@@ -22,7 +22,7 @@ const OPERATIONS_MAX: usize = 250_000;
 /// The limit on the entries of all lookup tables, and on distinct strings.
 pub(crate) const CATEGORIES_MAX: usize = 1_000_000;
 
-pub(crate) type Buffer = SmallVec<[f64; 128]>;
+pub(crate) type Buffer = SmallVec<f64, 128>;
 
 pub(crate) type Function = fn(f64, f64) -> f64;
 

@@ -2,7 +2,7 @@
 //! random calls, including late, duplicate, boundary and invalid taps, must produce the same results and
 //! rows.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::collections::BTreeMap;
 use tollgate_procedures::{Results, Tx, procedure::Code};
 use tollgate_registry::Registry;

@@ -332,7 +332,7 @@ fn syntax(
     let tree = interruptible(|| parser.parse_statement())?.map_err(parse_error)?;
     let (with, mut tree) = split_write(tree);
     if let ast::Statement::Insert(insert) = &mut tree {
-        insert.table_alias = alias;
+        insert.table_alias = alias.map(|alias| ast::TableAliasWithoutColumns { explicit: true, alias });
     }
 
     let next = parser.peek_token();

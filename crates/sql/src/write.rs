@@ -291,7 +291,7 @@ impl Write {
         size: &mut ChangeSize,
         returned: &mut Vec<Vec<Datum>>,
     ) -> Result<Option<u64>> {
-        let mut fixed = SmallVec::<[u8; 128]>::new();
+        let mut fixed = SmallVec::<u8, 128>::new();
         let mut found = None;
         let mut all_fit = true;
         let stores = [store];
@@ -300,7 +300,7 @@ impl Write {
             &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
             |context, stored| {
                 let stored = stored.expect("a table scan yields stored rows");
-                fixed.extend_from_slice(stored.row.fixed);
+                fixed.extend_from_slice_copy(stored.row.fixed);
                 for (column, value) in &change.assignments {
                     all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
                 }

@@ -5,7 +5,7 @@
 //!     [-- ROWS CHANGES_PER_SECOND DELAY_MS STATEMENT]
 //! ```
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     sync::{
         Arc,

@@ -4,7 +4,7 @@
 //! cargo bench --profile dist -p tollgate-storage --bench store_speed [-- CARDS TAPS AHEAD]
 //! ```
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{collections::VecDeque, hint::black_box, sync::Arc};
 use tollgate_schema::{
     catalog::TableId,

@@ -156,9 +156,9 @@ impl CopyShape {
     }
 
     /// Returns the changes that affect the copy.
-    fn relevant<'c>(&self, changes: &'c [CopyChange]) -> SmallVec<[&'c CopyChange; 4]> {
+    fn relevant<'c>(&self, changes: &'c [CopyChange]) -> SmallVec<&'c CopyChange, 4> {
         let is_same = |old: &RowBuf, new: &RowBuf| self.copy_of(old.as_ref()) == self.copy_of(new.as_ref());
-        let mut relevant = SmallVec::<[&CopyChange; 4]>::new();
+        let mut relevant = SmallVec::<&CopyChange, 4>::new();
 
         for change in changes.iter().filter(|change| change.source == self.source) {
             match (relevant.last().copied(), &change.old, &change.new) {
@@ -267,8 +267,8 @@ impl<'a> Timeline<'a> {
     ) -> Option<i64> {
         let (shape, ring) = self.stores[0].copy_shape(self.table);
         let time_of = |row: RowRef<'_>| row.integer(shape.time_offset, 8);
-        let mut ties = SmallVec::<[RowRef<'a>; 4]>::new();
-        let mut flush = |ties: &mut SmallVec<[RowRef<'a>; 4]>| {
+        let mut ties = SmallVec::<RowRef<'a>, 4>::new();
+        let mut flush = |ties: &mut SmallVec<RowRef<'a>, 4>| {
             shape.sort_ties(ring, ties);
             let wants_more = ties.iter().all(|row| visit(*row));
             ties.clear();
@@ -310,7 +310,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
         let mut old_image = RowBuf::default();
         let mut new_image = std::mem::take(&mut stores[from].spare_row);
 
-        let mut sources: SmallVec<[TableId; 4]> = changes.iter().map(|change| change.source).collect();
+        let mut sources: SmallVec<TableId, 4> = changes.iter().map(|change| change.source).collect();
         sources.sort_unstable();
         sources.dedup();
 

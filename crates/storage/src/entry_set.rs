@@ -12,7 +12,7 @@ const INLINE_BYTES: usize = 40;
 
 /// An index entry, ordered like its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry(SmallVec<[u8; INLINE_BYTES]>);
+pub(crate) struct Entry(SmallVec<u8, INLINE_BYTES>);
 
 impl Ord for Entry {
     /// Compares a word at a time. Entries usually differ early, so calling `memcmp` would cost more.
@@ -94,7 +94,7 @@ impl EntrySet {
     /// Adds an entry unless it is already present.
     pub(crate) fn insert(&mut self, entry: &[u8]) {
         let counted = self.prefixes.as_mut().map(|prefixes| (prefixes.tag_of(entry), prefixes));
-        if self.entries.insert(Entry(SmallVec::from_slice(entry)))
+        if self.entries.insert(Entry(SmallVec::from(entry)))
             && let Some((tag, prefixes)) = counted
         {
             prefixes.add(tag, 1);
@@ -147,7 +147,7 @@ mod tests {
         #[test]
         fn entries_are_ordered_like_their_bytes(shared: Vec<u8>, left: Vec<u8>, right: Vec<u8>) {
             let [left, right] = [left, right].map(|rest| [&shared[..], &rest[..rest.len() % 20]].concat());
-            let entry = |bytes| Entry(SmallVec::from_slice(bytes));
+            let entry = |bytes: &[u8]| Entry(SmallVec::from(bytes));
             prop_assert_eq!(entry(&left).cmp(&entry(&right)), left.cmp(&right));
         }
 

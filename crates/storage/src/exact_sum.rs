@@ -83,13 +83,13 @@ fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
     let parts = [low as u64, (low >> 64) as u64, high];
     let mut carry = false;
 
-    for (index, limb) in sum.chunks_exact_mut(8).skip(first).enumerate() {
+    for (index, limb) in sum.as_chunks_mut::<8>().0.iter_mut().skip(first).enumerate() {
         let part = parts.get(index).copied().unwrap_or(0);
         if index >= parts.len() && !carry {
             break;
         }
 
-        let old = u64::from_le_bytes((&*limb).try_into().expect("eight bytes"));
+        let old = u64::from_le_bytes(*limb);
         let (new, carried) = if subtract {
             let (new, borrow) = old.overflowing_sub(part);
             let (new, again) = new.overflowing_sub(u64::from(carry));
@@ -182,7 +182,7 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
 

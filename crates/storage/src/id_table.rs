@@ -76,12 +76,11 @@ pub(crate) fn bytes_tag(key: &[u8]) -> u32 {
 #[inline]
 pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = 0xCBF2_9CE4_8422_2325u64 ^ bytes.len() as u64;
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        hash = fold(hash ^ u64::from_le_bytes(chunk.try_into().expect("eight bytes")));
+    let (chunks, rest) = bytes.as_chunks();
+    for chunk in chunks {
+        hash = fold(hash ^ u64::from_le_bytes(*chunk));
     }
 
-    let rest = chunks.remainder();
     let last = match bytes.last_chunk() {
         // One overlapping load reads the remainder. The shift drops the bytes that were already hashed.
         Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * rest.len() as u32),
@@ -279,7 +278,7 @@ impl Segment {
 mod tests {
     use std::collections::BTreeMap;
 
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
 

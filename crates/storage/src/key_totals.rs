@@ -13,7 +13,7 @@ use crate::{
     tier::SpanSnapshot,
     totals::Measure,
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use tollgate_schema::row::RowRef;
 
@@ -32,7 +32,7 @@ const INLINE_WIDTH: usize = 3;
 struct Point {
     time_us: i64,
     rows: i64,
-    totals: SmallVec<[i128; INLINE_WIDTH]>,
+    totals: SmallVec<i128, INLINE_WIDTH>,
 }
 
 impl Point {
@@ -40,8 +40,8 @@ impl Point {
     fn zero(measure: &Measure, time_us: i64) -> Point {
         // Avoid `memset`, because reading its output right away stalls the CPU.
         let totals = match measure.width {
-            width @ ..=INLINE_WIDTH => SmallVec::from_buf_and_len([0; INLINE_WIDTH], width),
-            width => smallvec![0; width],
+            width @ ..=INLINE_WIDTH => SmallVec::inline_with_length([0; INLINE_WIDTH], width),
+            width => smallvec::from_elem(0, width),
         };
         Point { time_us, rows: 0, totals }
     }

@@ -500,7 +500,7 @@ impl<'a> Iterator for ReverseLeaves<'a> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
 

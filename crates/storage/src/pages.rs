@@ -143,7 +143,7 @@ impl<'a> TablePages<'a> {
 mod tests {
     use super::*;
     use crate::dynamic;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
     use tollgate_schema::{ddl, record, row::RowBuf, value::Value};
 

@@ -75,7 +75,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use crate::{Store, dynamic};
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeSet, sync::Arc};
     use tollgate_schema::{ddl, value::Value};
 

@@ -78,7 +78,7 @@ impl Store {
 mod tests {
     use super::*;
     use crate::dynamic;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
     use tollgate_schema::{ddl, record, row::RowBuf, value::Value};
 

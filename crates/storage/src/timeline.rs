@@ -10,7 +10,7 @@ use crate::{
     tier::{Direction, RowStream},
     totals::Measure,
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 use tollgate_schema::{catalog::TableId, row::RowRef, value::Value};
 
@@ -29,7 +29,7 @@ pub struct Timeline<'a> {
 const SCAN_ROWS_MAX: usize = 16;
 
 /// The totals at each window edge. The inline capacity covers a count and a sum over a dozen windows.
-pub type EdgeTotals = SmallVec<[i128; 40]>;
+pub type EdgeTotals = SmallVec<i128, 40>;
 
 impl<'a> Timeline<'a> {
     /// Visits the rows within `times`, newest first, until `visit` returns `false`. For equal timestamps,
@@ -99,7 +99,7 @@ impl<'a> Timeline<'a> {
     pub fn totals(&self, measure: &Measure, edges_us: &[i64], rows_max: usize) -> Option<EdgeTotals> {
         assert_eq!(edges_us.len(), measure.edges, "wrong number of edges for the measure");
 
-        let mut totals = smallvec![0; measure.edges * measure.width];
+        let mut totals = smallvec::from_elem(0, measure.edges * measure.width);
         let Some(key) = self.encoded_key() else { return Some(totals) };
 
         let mut rows_left = rows_max;

@@ -6,6 +6,7 @@
 
 #![allow(unsafe_code, reason = "`GlobalAlloc` and mimalloc's options have no safe interface")]
 
+use mimalloc::sys;
 use std::{
     alloc::{GlobalAlloc, Layout},
     ffi::c_long,
@@ -14,9 +15,6 @@ use std::{
 
 /// The mimalloc allocator with heap accounting. Declare it as the `#[global_allocator]` of a server binary.
 pub struct Allocator(mimalloc::MiMalloc);
-
-/// The alignment of every mimalloc block. Requesting it explicitly is slower and often wastes a size class.
-const NATURAL_ALIGN: usize = align_of::<usize>();
 
 impl Allocator {
     #[allow(clippy::new_without_default, reason = "only constructed in a static")]
@@ -70,19 +68,12 @@ fn record_allocation(start: *mut u8, bytes: usize) {
 }
 
 // SAFETY: every method forwards to mimalloc and returns its result unchanged. The accounting never
-// dereferences a pointer, and an alignment is omitted only if every block has it.
+// dereferences a pointer.
 unsafe impl GlobalAlloc for Allocator {
     // `#[inline]` would compile these methods in the binary crate, which may be unoptimized.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
-        let start = unsafe {
-            if layout.align() <= NATURAL_ALIGN {
-                libmimalloc_sys::mi_malloc(layout.size()).cast()
-            } else {
-                self.0.alloc(layout)
-            }
-        };
-
+        let start = unsafe { self.0.alloc(layout) };
         record_allocation(start, layout.size());
         start
     }
@@ -118,8 +109,6 @@ unsafe impl GlobalAlloc for Allocator {
 ///
 /// Under a small memory limit, nothing is retained, because that alone could make the node reject writes.
 pub fn set_purge_delay(limit_bytes: u64) {
-    /// `mi_option_purge_delay` in mimalloc 3; the bindings have no constant for it.
-    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
     const DEFAULT_MS: c_long = 1_000;
     const RETAIN_MS: c_long = 600_000;
     const RETAINING_LIMIT_BYTES_MIN: u64 = 256 << 20;
@@ -128,8 +117,8 @@ pub fn set_purge_delay(limit_bytes: u64) {
 
     // SAFETY: both functions check the option number and access one integer in mimalloc's option table.
     unsafe {
-        if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
-            libmimalloc_sys::mi_option_set(PURGE_DELAY, delay_ms);
+        if sys::mi_option_get(sys::mi_option_purge_delay) == DEFAULT_MS {
+            sys::mi_option_set(sys::mi_option_purge_delay, delay_ms);
         }
     }
 }
@@ -151,8 +140,8 @@ pub fn adapt_to_limit(limit_bytes: u64) {
 pub fn purge() {
     // SAFETY: any thread may call these at any time; they release only memory that holds no live block.
     unsafe {
-        libmimalloc_sys::mi_thread_init();
-        libmimalloc_sys::mi_collect(true);
+        sys::mi_thread_init();
+        sys::mi_collect(true);
     }
 }
 
@@ -180,7 +169,7 @@ mod tests {
             unsafe {
                 for block in [(); 64].map(|()| allocator.alloc(layout)) {
                     assert!(!block.is_null() && block.addr().is_multiple_of(align), "{layout:?}");
-                    let usable = libmimalloc_sys::mi_usable_size(block.cast());
+                    let usable = sys::mi_usable_size(block.cast());
                     assert!(bytes < align || usable == bytes, "{usable} bytes for {layout:?}");
                     allocator.dealloc(block, layout);
                 }

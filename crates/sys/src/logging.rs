@@ -152,7 +152,7 @@ mod tests {
     fn overflow_and_write_errors_drop_and_count_whole_lines() {
         let queue = Queue::new();
         let mut output = Vec::new();
-        let lines = [b'a', b'b', b'c'].map(|byte| vec![byte; LOG_OUTPUT_BYTES_MAX / 2]);
+        let lines = b"abc".map(|byte| vec![byte; LOG_OUTPUT_BYTES_MAX / 2]);
         for line in &lines {
             queue.push(line);
         }

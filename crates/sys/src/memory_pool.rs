@@ -249,7 +249,7 @@ impl Reservation {
         let reserve = if needed <= SMALL_REQUEST_BYTES_MAX { self.account.small_reserve } else { 0 };
         let grow =
             |used: usize| used.checked_add(needed - self.bytes).filter(|&sum| sum <= capacity + reserve);
-        let grown = self.account.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow);
+        let grown = self.account.used.try_update(Ordering::Relaxed, Ordering::Relaxed, grow);
         grown.map_err(|_| OutOfMemory::Busy { needed, capacity })?;
 
         self.bytes = needed;

@@ -448,7 +448,7 @@ fn sizes(tx: &mut Tx<'_>, _: LogSizes) -> Result<Vec<LogSize>, Abort> {
 mod tests {
     use super::{super::FIRST_TABLES, *};
     use crate::builtin;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::sync::Arc;
 
     /// A reference model of a log.

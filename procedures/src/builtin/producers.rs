@@ -218,7 +218,7 @@ fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
 mod tests {
     use super::{super::FIRST_TABLES, *};
     use crate::builtin;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeMap, sync::Arc};
     use tollgate_storage::Store;
 

@@ -69,7 +69,7 @@ fn write_error(error: WriteError, tx: &mut MultiTx<'_>) -> Box<Exception> {
 
 impl Host for Call<'_, '_, '_> {
     /// The state of each store, the number of policy calls that succeeded, and the last decision.
-    type Savepoint = (SmallVec<[Savepoint; 2]>, usize, Decision);
+    type Savepoint = (SmallVec<Savepoint, 2>, usize, Decision);
 
     #[inline]
     fn execute(

@@ -421,7 +421,7 @@ fn count16(count: usize) -> [u8; 2] {
 mod tests {
     use super::*;
     use crate::codec::table::tests::hex;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     fn read_all(bytes: &[u8]) -> Result<Vec<RawParam<'_>>, ParamError> {
         let mut reader = ParamReader::new(bytes)?;

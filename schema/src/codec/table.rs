@@ -421,7 +421,7 @@ impl<'a> Iterator for RowReader<'a> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     /// Decodes hex digits, ignoring whitespace.
     pub(crate) fn hex(text: &str) -> Vec<u8> {

@@ -161,12 +161,12 @@ impl Function {
 fn decode(arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, ExpressionError> {
     let (value, choices) = arguments.split_first().expect("DECODE has a value");
     let value = value.value(row)?;
-    let mut choices = choices.chunks_exact(2);
-    for choice in &mut choices {
-        if scalar::compare(&choice[0].value(row)?, &value).is_eq() {
-            return choice[1].value(row);
+    let (choices, default) = choices.as_chunks();
+    for [search, result] in choices {
+        if scalar::compare(&search.value(row)?, &value).is_eq() {
+            return result.value(row);
         }
     }
 
-    choices.remainder().first().map_or(Ok(Value::Null), |default| default.value(row))
+    default.first().map_or(Ok(Value::Null), |default| default.value(row))
 }

@@ -79,7 +79,7 @@ pub fn expand_exponent(text: &str) -> Option<String> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{SeedableRng as _, rngs::SmallRng};
 
     #[test]
     fn numbers_keep_every_digit() {

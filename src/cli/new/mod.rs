@@ -187,7 +187,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("a/cafe");
         let new = || New { dir: dir.clone(), tollgate: None };
-        new().run().unwrap();
+        assert_eq!(new().run().unwrap(), ExitCode::SUCCESS);
 
         let manifest: toml::Table = fs::read_to_string(dir.join("Cargo.toml")).unwrap().parse().unwrap();
         assert_eq!(manifest["package"]["name"].as_str(), Some("cafe"));
@@ -206,7 +206,7 @@ mod tests {
         assert!(error.to_string().contains("--tollgate"), "{error}");
         assert!(!dir.exists());
 
-        new("https://github.com/someone/tollgate").run().unwrap();
+        assert_eq!(new("https://github.com/someone/tollgate").run().unwrap(), ExitCode::SUCCESS);
         let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap();
         assert!(
             manifest.contains(

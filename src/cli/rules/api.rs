@@ -131,17 +131,23 @@ impl Api {
         Ok(http::post_with_timeout(self.url.address()?, path, &serde_json::to_vec(body)?, timeout)?)
     }
 
+    /// Prints a response as JSON or text, and returns the exit code for success.
     pub(in crate::cli) fn print<T: Serialize>(
         &self,
         response: &T,
         text: impl FnOnce(&T) -> String,
     ) -> Result<ExitCode> {
-        if self.json {
-            print_json(response)?;
-        } else {
-            print_line(text(response).trim_end())?;
-        }
+        self.print_response(response, text)?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints like [`Self::print`], for commands that choose their own exit code.
+    pub(in crate::cli) fn print_response<T: Serialize>(
+        &self,
+        response: &T,
+        text: impl FnOnce(&T) -> String,
+    ) -> Result<()> {
+        if self.json { print_json(response) } else { print_line(text(response).trim_end()) }
     }
 }
 

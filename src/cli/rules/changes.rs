@@ -224,7 +224,7 @@ impl Change {
             Change::Verify { pack, period: Period { since, until } } => {
                 let request = BacktestRequest { since, until, ..Default::default() };
                 let result: BacktestResult = pack.api.post(&pack.path("backtest"), &request)?;
-                pack.api.print(&result, reports::verification)?;
+                pack.api.print_response(&result, reports::verification)?;
                 Ok(super::exit_code(result.policies.iter().all(|policy| policy.differing == 0)))
             }
             Change::Shadow { local, end, attribution } => local.shadow(end, attribution),

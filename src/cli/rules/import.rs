@@ -38,7 +38,7 @@ impl Import {
         let counts = sent.context("the import is incomplete; run the command again to resume it")?;
         ensure!(file.rows > 0, "{} has no rows", self.file.display());
 
-        self.api.print(&counts, summary)?;
+        self.api.print_response(&counts, summary)?;
         Ok(exit_code(counts.rejected == 0))
     }
 

@@ -107,7 +107,7 @@ impl Backtest {
             print_warning(warning);
         }
 
-        self.replay.local.api.print(&result, reports::backtest)?;
+        self.replay.local.api.print_response(&result, reports::backtest)?;
         self.report.write_html(|| html_report::backtest(&result))?;
         Ok(exit_code(rejected == 0))
     }
@@ -163,7 +163,7 @@ impl Export {
             print_warning(warning);
         }
 
-        replay.local.api.print(&result, |result| {
+        replay.local.api.print_response(&result, |result| {
             let rows = counted(grouped(result.rows), "row");
             format!("{name}: {rows}, {}", counted(result.columns.len(), "column"))
         })?;

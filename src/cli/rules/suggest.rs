@@ -60,10 +60,16 @@ impl Suggest {
             fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         }
 
-        local.api.print(&suggestions, |suggestions| match (suggestions.rules.is_empty(), write) {
-            (true, _) => "No rules to suggest.".to_owned(),
-            (false, true) => format!("{}\nAdded the rules to {}.", text(suggestions), directory.display()),
-            (false, false) => format!("{}\nTo add these rules to the pack, pass --write.", text(suggestions)),
+        local.api.print_response(&suggestions, |suggestions| {
+            match (suggestions.rules.is_empty(), write) {
+                (true, _) => "No rules to suggest.".to_owned(),
+                (false, true) => {
+                    format!("{}\nAdded the rules to {}.", text(suggestions), directory.display())
+                }
+                (false, false) => {
+                    format!("{}\nTo add these rules to the pack, pass --write.", text(suggestions))
+                }
+            }
         })?;
         Ok(exit_code(rejected == 0))
     }

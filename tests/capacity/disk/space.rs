@@ -7,7 +7,7 @@ use crate::support::{
     faults::{self, Fault},
     wait,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::json;
 
 fn file_bytes(server: &Server) -> u64 {

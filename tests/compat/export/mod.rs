@@ -14,7 +14,7 @@ use crate::support::{
     line, stream, wait,
 };
 use load::Load;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use reader::{ExportedRow, read_committed, read_topic};
 use serde_json::Value as Json;
 use std::{

@@ -7,7 +7,7 @@ use crate::{
         wait,
     },
 };
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use std::{fs, time::Duration};
 
 #[derive(Clone, Copy, Debug)]

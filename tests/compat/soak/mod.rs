@@ -17,7 +17,7 @@ use crate::{
 };
 use faults::Fault;
 use model::Model;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
 use serde_json::Value as Json;
 use std::{
     env, fs,

@@ -8,7 +8,7 @@
 //! - The rank among the events of a merchant. All sources compete for the same merchant, so its ranks are
 //!   consecutive only if the decisions are serializable.
 
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};

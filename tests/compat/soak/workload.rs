@@ -4,7 +4,7 @@
 use super::model::{Action, DECISION_COLUMNS, Decision, Model, Payment};
 use crate::support::{http, import::Source, wait};
 use parking_lot::Mutex;
-use rand::{Rng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
 use rdkafka::producer::BaseRecord;
 use rustc_hash::FxHashSet;
 use serde::de::DeserializeOwned;

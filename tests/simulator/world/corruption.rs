@@ -5,7 +5,7 @@ use crate::simulator::{
     faults::chance,
     member::{LOG, PARTITIONS, SNAPSHOTS},
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::path::Path;
 use tollgate_cluster::{
     DatabaseId,

@@ -1,7 +1,7 @@
 //! Single-member faults other than crashes, and the transport notifications that peers receive about them.
 
 use super::{Event, KEYS, Operation, World};
-use rand::Rng;
+use rand::RngExt;
 use tollgate_cluster::planted_bug::PlantedBug;
 
 impl World {

@@ -1,7 +1,7 @@
 //! Partial failures: one stuck thread, a starved process, or slow disks on all members.
 
 use super::{Event, World, chance};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use tollgate_cluster::consensus::{
     Component::{self, Executor, Log, Network, Partition, Peers, Scheduler},

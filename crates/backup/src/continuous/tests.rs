@@ -7,7 +7,7 @@ use crate::{
     save::PIECE_BYTES,
 };
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
     io::Read,

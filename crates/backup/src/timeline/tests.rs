@@ -1,7 +1,7 @@
 //! Compares restore plans for random histories against a simple reference model.
 
 use super::*;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_cluster::{DatabaseId, consensus::GROUP};
 
 const PARTITIONS: u16 = 3;

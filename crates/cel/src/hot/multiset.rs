@@ -287,7 +287,7 @@ impl Multiset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     fn key(number: i128) -> Vec<u8> {
         let mut key = Vec::new();

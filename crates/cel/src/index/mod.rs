@@ -17,7 +17,7 @@ use feature::Feature;
 use smallvec::SmallVec;
 
 /// Expression indexes of conditions, in ascending order.
-type Conditions = SmallVec<[u32; 24]>;
+type Conditions = SmallVec<u32, 24>;
 
 /// Returns the bitset length in words for `cases` cases. Up to 1,024 cases, the length is rounded up to a
 /// width that has specialized code and fits in CPU registers.

@@ -4,7 +4,7 @@ use super::support::{NOW, Policy, SECOND};
 use crate::{
     Program, RuleInputs, aggregate::AggregateState, code::Node, evaluate::Scope, observed::Observed,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{
     cell::Cell,
     collections::BTreeSet,
@@ -318,7 +318,7 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
             .map(|reducer| {
                 let count = *[0, 1, 1, 1, 2].choose(&mut random).unwrap();
                 let filters: String = FILTERS
-                    .choose_multiple(&mut random, count)
+                    .sample(&mut random, count)
                     .map(|filter| format!(".filter(p, {filter})"))
                     .collect();
                 format!("{}{filters}{reducer}", WINDOWS.choose(&mut random).unwrap())

@@ -5,7 +5,7 @@
 use super::support::{NOW, Policy, SECOND, World};
 use crate::Truth;
 use cel::{Context, Env, extensions};
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::value::Value;

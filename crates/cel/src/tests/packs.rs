@@ -1,6 +1,6 @@
 //! Tests of realistic policies against independent implementations and hand-written expectations.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tollgate_schema::value::{Decimal, Value};
 
 use super::support::{DAY, HOUR, NOW, Policy, Rules, SECOND, World};

@@ -5,7 +5,7 @@ use super::{
     support::{HOUR, NOW, Policy, SECOND, World},
 };
 use crate::{ExpressionId, Truth};
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tollgate_schema::value::{Decimal, Value};
 
 /// Returns a random atomic condition.

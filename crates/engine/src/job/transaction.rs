@@ -131,7 +131,7 @@ impl Job {
         }
 
         // Schema changes are the way out of a full disk, so they may use the rest of its reserve.
-        budget.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+        budget.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
             || request.registered.procedure.name == RunShortTaskEverywhere::NAME
                 && bytes <= SMALL_BYTES_MAX + SCHEMA_BYTES_PER_PARTITION * request.scope.ids.len() as u64
     }

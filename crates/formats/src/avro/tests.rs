@@ -5,7 +5,7 @@ use crate::{
     schema::{Comparisons, Incompatibility, Schema, SchemaSource, SchemaType},
     tests::*,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
     types::{Type, VARCHAR_DEFAULT},

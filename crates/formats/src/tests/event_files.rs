@@ -2,7 +2,7 @@
 
 use crate::csv::{Chunk, CsvFile, FileFormat, FileSample, Record, Separator};
 use flate2::{Compression, write::GzEncoder};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::io::Write;
 
 fn describe(row: &Record, columns: usize) -> String {

@@ -6,7 +6,7 @@ mod published;
 mod round_trip;
 
 use crate::{DecodeError, Decoder, Options};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef},

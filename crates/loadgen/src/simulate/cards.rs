@@ -1,6 +1,6 @@
 //! Generates cards and recharges.
 
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 /// The default number of cards.
 pub const CARDS: i32 = 500_000;

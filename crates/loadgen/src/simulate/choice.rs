@@ -1,7 +1,7 @@
 //! Weighted random selection of stations.
 
 use super::line::{STATIONS, Station};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 /// A sampler that picks stations in proportion to their ridership.
 #[derive(Clone, Debug)]

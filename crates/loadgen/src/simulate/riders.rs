@@ -1,7 +1,7 @@
 //! Generates the entries and exits of riders.
 
 use super::{choice::StationChoice, line::Station};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 /// The range of ride durations.

@@ -1,7 +1,7 @@
 //! Generates the checkouts of an online marketplace: ordinary customers, account takeovers, a fraud ring and
 //! a card-testing attack.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::Serialize;
 use std::{f64::consts::TAU, ops::Range};
 

@@ -38,7 +38,7 @@ fn write_randomly(fixture: &mut Fixture, model: &mut Model, now: i64) {
     let cutoff = if rng.random_bool(0.15) { rng.random_range(-now..now) } else { NO_CUTOFF };
     let count = [0, 3, 40, 300][rng.random_range(0..4)];
     let changed = count / rng.random_range(1..20);
-    let mut keys: Vec<_> = model.keys().choose_multiple(rng, changed).into_iter().cloned().collect();
+    let mut keys: Vec<_> = model.keys().sample(rng, changed).into_iter().cloned().collect();
     for _ in 0..count {
         let time = match rng.random_range(0..20) {
             0 => [NEVER, i64::MIN, 0, now << 30][rng.random_range(0..4)],

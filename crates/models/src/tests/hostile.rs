@@ -1,7 +1,7 @@
 //! Tests with unsupported, corrupt and malicious model files.
 
 use super::*;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
 #[track_caller]
 fn assert_rejected(file: &str, bytes: impl AsRef<[u8]>, expected: &str) {

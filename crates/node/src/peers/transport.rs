@@ -409,9 +409,9 @@ impl Transport {
     /// Polls the seeds for current peer addresses: every second while a node is missing, and every 30 seconds
     /// otherwise.
     async fn greet_seeds(self: Arc<Self>) {
-        for second in 0_u64.. {
+        for second in (0..30).cycle() {
             let nodes = self.cluster.replication.read(Consensus::view).members;
-            if second.is_multiple_of(30) || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
+            if second == 0 || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
                 self.greet_each_seed().await;
             }
             sleep(Duration::from_secs(1)).await;

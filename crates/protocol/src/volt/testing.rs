@@ -1,6 +1,6 @@
 //! Test helpers for the VoltDB protocol.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// Decodes hexadecimal digits, ignoring whitespace.
 pub(super) fn hex(text: &str) -> Vec<u8> {

@@ -5,7 +5,7 @@
 
 mod fraud_rules;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{fmt::Write, hint::black_box, ops::RangeInclusive, sync::Arc};
 use tollgate_cel::{Compiler, Entity, EventHistory, Names, Observations, Program, RuleInputs, Variable};
 use tollgate_metro::metro;

@@ -1,7 +1,7 @@
 //! Compares cases with the reviews that they summarize, under random decisions, verdicts and erasures.
 
 use super::operations::{Harness, spends, wallet_with};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::json;
 use std::collections::BTreeMap;
 use tollgate_casework::{

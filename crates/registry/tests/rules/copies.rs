@@ -1,7 +1,7 @@
 //! Entity copies and decision ID tables, compared with a database that does not use them.
 
 use super::operations::Harness;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
 use tollgate_rules::{
     PolicyName,

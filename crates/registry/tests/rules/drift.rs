@@ -4,7 +4,7 @@ use super::{
     operations::{DAY_US, Harness, MINUTE_US},
     *,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::ops::Range;
 use tollgate_analysis::{
     drift::{Comparison, DriftReport, DriftStatus, DriftStatus::*, PeriodSample, Periods},

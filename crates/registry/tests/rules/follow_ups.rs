@@ -2,7 +2,7 @@
 //! verdicts.
 
 use super::operations::{DAY_US, Harness, MINUTE_US, spends, wallet_with};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tollgate_casework::reviews::ReviewWork;
 use tollgate_registry::{Registry, pack_tests};
 use tollgate_rules::{

@@ -4,7 +4,7 @@ use super::{
     operations::{DAY_US, NoProgress, small_scratch},
     *,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use tollgate_analysis::{
     HistorySnapshot,

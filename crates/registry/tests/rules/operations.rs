@@ -2,7 +2,7 @@
 //! compared with independent counts.
 
 use super::pack;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use tollgate_analysis::{HistorySnapshot, Progress, backtest::Backtest, report};
 use tollgate_casework::{explanation, reviews::ReviewWork};

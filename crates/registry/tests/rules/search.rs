@@ -1,7 +1,7 @@
 //! Compares searches, groups and totals with a brute-force model, and checks that their work is bounded.
 
 use super::{operations::DAY_US, *};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::collections::BTreeMap;
 use tollgate_analysis::{
     groups::{GroupOrder, Groups},

@@ -4,7 +4,7 @@ use super::{
     operations::{Harness, MINUTE_US, NoProgress, small_scratch},
     *,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};

@@ -1,7 +1,7 @@
 //! Tests that running totals match a plain scan of the rows under random changes, and that they use bounded
 //! work and memory.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     cell::Cell,
     ops::RangeInclusive,

@@ -53,7 +53,7 @@ pub fn check<'a>(
 
     let expected = expected_names(inputs, parent);
     let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
-    let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::new(name))).collect();
+    let missing: SmallVec<_, 16> = missing.map(|name| (*name, Outline::new(name))).collect();
     let mut unknown = names.filter(|name| expected.iter().all(|wanted| wanted != name));
 
     let pairs = unknown.clone().take(NAMES_MAX).flat_map(|name| {
@@ -79,7 +79,7 @@ pub fn check<'a>(
     Ok(warning)
 }
 
-fn expected_names<'a>(inputs: &'a [Input], parent: &[String]) -> SmallVec<[&'a str; 32]> {
+fn expected_names<'a>(inputs: &'a [Input], parent: &[String]) -> SmallVec<&'a str, 32> {
     inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect()
 }
 

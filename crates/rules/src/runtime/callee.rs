@@ -102,7 +102,7 @@ impl PolicyCallee {
         let has_response = row.is_none() || self.computes_response;
 
         self.prepare(&mut tx)?;
-        let marks: SmallVec<[_; 4]> = tx.held_stores().iter().map(|store| store.mark()).collect();
+        let marks: SmallVec<_, 4> = tx.held_stores().iter().map(|store| store.mark()).collect();
         let result = Buffers::with(|buffers| {
             let event = self.read(&mut tx, event, take(&mut buffers.event))?;
             let submitted = Submitted { event, row, refusal, needs_id: has_response };

@@ -551,7 +551,7 @@ pub(super) fn count(
 
     if let Some(statistics) = tx.statistics() {
         let customer = if hits.is_empty() { None } else { policy.customer(event).cloned() };
-        let hits = if hits.is_empty() { SmallVec::new() } else { SmallVec::from_slice(hits) };
+        let hits = if hits.is_empty() { SmallVec::new() } else { SmallVec::from(hits) };
         statistics.push(policy, CountedDecision { outcome, decided_us, hits, customer });
     }
 }

@@ -22,7 +22,7 @@ pub struct Hits {
 }
 
 /// Rule indexes.
-pub type Positions = SmallVec<[u16; 24]>;
+pub type Positions = SmallVec<u16, 24>;
 
 /// Evaluates an event within the budget, and returns the result and the rules that matched. The observations
 /// remain in `buffers`.

@@ -29,7 +29,7 @@ use tollgate_schema::{
 };
 use tollgate_storage::typed::Access;
 
-type Values = SmallVec<[Value; 8]>;
+type Values = SmallVec<Value, 8>;
 
 /// The parts of an unflagged decision that are the same for all events.
 pub(super) struct FastPath {
@@ -119,7 +119,7 @@ impl FastPath {
             return Ok(None);
         }
 
-        let mut fixed = SmallVec::<[u8; 128]>::from_slice(row.fixed);
+        let mut fixed = SmallVec::<u8, 128>::from(row.fixed);
         fixed[self.arrival_offset..][..size_of::<i64>()].copy_from_slice(&now_us.to_le_bytes());
         fixed[self.result_offset..][..size_of::<i32>()].copy_from_slice(&hash.id().to_le_bytes());
         if let Err(error) = store.insert(policy.event.table, RowRef { fixed: &fixed, tail: row.tail }) {

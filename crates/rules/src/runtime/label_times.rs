@@ -37,8 +37,8 @@ pub fn label_at<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>, at_us: i64) 
 }
 
 /// Returns the records of one column that no later record has superseded.
-pub fn current<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>) -> SmallVec<[&'l LabelRecord<'l>; 4]> {
-    let mut current = SmallVec::<[&LabelRecord<'_>; 4]>::new();
+pub fn current<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>) -> SmallVec<&'l LabelRecord<'l>, 4> {
+    let mut current = SmallVec::<&LabelRecord<'_>, 4>::new();
     for record in log {
         // Importing a file again with another delay corrects the time of its labels.
         let is_corrected = |old: &LabelRecord<'_>| record.is_imported && old.label == record.label;

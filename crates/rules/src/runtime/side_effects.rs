@@ -57,7 +57,7 @@ fn select_effects<'p>(
     let resolution = precedence::resolve(logic, rules.clone(), outcome);
 
     // If several rules set a column, the first one with the highest precedence wins.
-    let mut writing: SmallVec<[&Rule; 8]> =
+    let mut writing: SmallVec<&Rule, 8> =
         rules.filter(|rule| !rule.side_effects.is_empty() && resolution.allows_side_effects(rule)).collect();
     writing.sort_by_key(|rule| Reverse(rule.precedence));
 

@@ -259,7 +259,7 @@ impl<'a, 's> Partitions<'a, 's> {
         self.held_stores().into_vec()
     }
 
-    pub fn held_stores(&self) -> SmallVec<[&Store; 8]> {
+    pub fn held_stores(&self) -> SmallVec<&Store, 8> {
         self.stores.iter().map(|store| &**store).collect()
     }
 

@@ -214,7 +214,7 @@ pub fn function_names() -> impl Iterator<Item = &'static str> {
 mod tests {
     use super::*;
     use crate::{Interval, cast};
-    use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
     #[test]
     fn functions_do_not_panic_on_extreme_arguments() {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{Column, Datum, SqlType, budget::Budget};
 use bigdecimal::{BigDecimal, RoundingMode};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 fn number(text: &str) -> Numeric {

@@ -4,7 +4,7 @@ use super::{
     overload::{Formal, names, overloads},
     *,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{collections::BTreeMap, mem::discriminant, panic::AssertUnwindSafe};
 
 /// Inputs separated by `|`. Each type is tested with those that it accepts.

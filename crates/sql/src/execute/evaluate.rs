@@ -242,7 +242,7 @@ fn in_list_result(value: &Datum, is_found: bool, has_null: bool) -> Option<bool>
 }
 
 fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> Result<Datum> {
-    let mut values = SmallVec::<[Datum; 4]>::new();
+    let mut values = SmallVec::<Datum, 4>::new();
     // Casts of a column or variable are frequent, and can borrow their argument.
     let values = if let [Expr::Slot(slot)] = arguments {
         std::slice::from_ref(&context.slots[*slot])
@@ -298,7 +298,7 @@ impl Subquery {
             return Ok(result.clone());
         }
 
-        let mut values = SmallVec::<[Datum; 1]>::new();
+        let mut values = SmallVec::<Datum, 1>::new();
         let (outer, mut reservation) = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
                 return Err(SqlError::coded(

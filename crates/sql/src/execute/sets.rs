@@ -99,9 +99,9 @@ impl HashTable {
 
         let found = match probes.first().and_then(|probe| probe.as_datum(context)) {
             Some(key) if probes.len() == 1 => self.keys.find(std::slice::from_ref(key)),
-            _ => self.keys.find(
-                &probes.iter().map(|probe| probe.value(context)).collect::<Result<SmallVec<[_; 3]>>>()?,
-            ),
+            _ => self
+                .keys
+                .find(&probes.iter().map(|probe| probe.value(context)).collect::<Result<SmallVec<_, 3>>>()?),
         };
 
         // If all keys are unique, the row index equals the key index.

@@ -278,7 +278,11 @@ impl<'a> Planner<'a> {
             return Err(SqlError::unsupported("WITH FILL"));
         }
 
-        let is_descending = key.options.asc == Some(false);
+        let is_descending = match key.options.sort {
+            None | Some(ast::OrderBySort::Asc) => false,
+            Some(ast::OrderBySort::Desc) => true,
+            Some(ast::OrderBySort::Using(_)) => return Err(SqlError::unsupported("ORDER BY … USING")),
+        };
         let has_nulls_first = key.options.nulls_first.unwrap_or(is_descending == self.is_postgresql());
         Ok(SortKey { expr, is_descending, has_nulls_first })
     }

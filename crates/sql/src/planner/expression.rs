@@ -421,8 +421,7 @@ pub(super) fn start_of(mut expr: &ast::Expr) -> Span {
             | E::Nested(first)
             | E::UnaryOp { expr: first, .. }
             | E::Cast { expr: first, .. }
-            | E::InList { expr: first, .. }
-            | E::InSubquery { expr: first, .. }
+            | E::In { expr: first, .. }
             | E::Between { expr: first, .. }
             | E::Like { expr: first, .. }
             | E::Extract { expr: first, .. }

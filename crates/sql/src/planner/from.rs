@@ -87,6 +87,7 @@ impl<'a> Planner<'a> {
             JoinConstraint::Using(names) => names.len(),
             JoinConstraint::Natural => left.fields.len(),
             JoinConstraint::On(_) | JoinConstraint::None => 0,
+            JoinConstraint::UsingAlias(..) => return Err(SqlError::unsupported("an alias after USING")),
         };
 
         self.spend((left.fields.len() + right.fields.len()) * (64 + searches))?;
@@ -115,7 +116,7 @@ impl<'a> Planner<'a> {
                     left.fields.iter().filter(|field| !field.is_replaced && is_in(field, &right.fields));
                 shared.map(|field| ast::Ident::new(&field.name)).collect()
             }
-            JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
+            JoinConstraint::On(_) | JoinConstraint::None | JoinConstraint::UsingAlias(..) => Vec::new(),
         };
 
         let mut fields = Vec::new();
@@ -220,15 +221,15 @@ impl<'a> Planner<'a> {
                 let arguments = arguments(&list.args)?;
                 (self.function(name, arguments, *with_ordinality, alias.as_ref(), preceding)?, alias)
             }
-            TableFactor::Function { name, args, alias, .. } => {
+            TableFactor::Function { name, args, with_ordinality, alias, .. } => {
                 let name = &split_name(name)?.1.value;
-                (self.function(name, arguments(args)?, false, alias.as_ref(), preceding)?, alias)
+                (self.function(name, arguments(args)?, *with_ordinality, alias.as_ref(), preceding)?, alias)
             }
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
                 let arrays = array_exprs.iter().collect();
                 (self.function("unnest", arrays, *with_ordinality, alias.as_ref(), preceding)?, alias)
             }
-            TableFactor::Derived { lateral, subquery, alias } => {
+            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let visible = if *lateral { preceding.to_vec() } else { Vec::new() };
                 (self.with_scope(visible, |planner| planner.query(subquery))?, alias)
             }

@@ -26,8 +26,10 @@ impl<'a> Planner<'a> {
                     .negated_if(matches!(expr, E::IsNotTrue(_) | E::IsNotFalse(_)))
             }
             E::Between { expr, negated, low, high } => self.between(expr, low, high)?.negated_if(*negated),
-            E::InList { expr, list, negated } => self.in_list(expr, list)?.negated_if(*negated),
-            E::InSubquery { expr, subquery, negated } => {
+            E::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                self.in_list(expr, list)?.negated_if(*negated)
+            }
+            E::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 self.in_subquery(expr, subquery)?.negated_if(*negated)
             }
             E::AnyOp { left, compare_op, right, .. } => self.any(left, comparison(compare_op)?, right)?,
@@ -42,7 +44,7 @@ impl<'a> Planner<'a> {
             | E::ILike { negated, any: false, expr: text, pattern, escape_char } => {
                 let name = if matches!(expr, E::Like { .. }) { "~~" } else { "~~*" };
                 let arguments = self.exprs([&**text, pattern])?;
-                self.like(name, arguments, escape_char.as_ref())?.negated_if(*negated)
+                self.like(name, arguments, escape_char.as_deref())?.negated_if(*negated)
             }
             _ => return self.value_expr(expr),
         };
@@ -392,9 +394,9 @@ impl<'a> Planner<'a> {
         Ok(Expr::Any(op, Box::new(operands)))
     }
 
-    fn like(&mut self, name: &str, mut arguments: Vec<Typed>, escape: Option<&ast::Value>) -> Result<Expr> {
+    fn like(&mut self, name: &str, mut arguments: Vec<Typed>, escape: Option<&'a E>) -> Result<Expr> {
         arguments.push(match escape {
-            Some(escape) => self.literal(escape)?,
+            Some(escape) => self.expr(escape)?,
             None => Typed::literal(""),
         });
         Ok(self.apply(name, arguments)?.expr)

@@ -255,9 +255,9 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn values(&mut self, syntax: &'a [Vec<ast::Expr>]) -> Result<Relation> {
+    fn values(&mut self, syntax: &'a [ast::Parens<Vec<ast::Expr>>]) -> Result<Relation> {
         self.insert_types.clear();
-        let width = syntax.first().map_or(0, Vec::len);
+        let width = syntax.first().map_or(0, |row| row.len());
         if width == 0 || syntax.iter().any(|row| row.len() != width) {
             return Err(SqlError::syntax("VALUES lists must be non-empty and all have the same length"));
         }

@@ -170,6 +170,9 @@ impl<'a> Planner<'a> {
                 ast::SelectItemQualifiedWildcardKind::ObjectName(table),
                 options,
             ) => (Some(split_name(table)?.1), options),
+            ast::SelectItem::ExprWithAliases { .. } => {
+                return Err(SqlError::unsupported("a list of aliases for one expression"));
+            }
             ast::SelectItem::QualifiedWildcard(..) => {
                 return Err(SqlError::unsupported("applying .* to an expression"));
             }
@@ -421,7 +424,7 @@ fn reject_unsupported_clauses(select: &ast::Select) -> Result<()> {
         ("DISTRIBUTE BY", !select.distribute_by.is_empty()),
         ("SORT BY", !select.sort_by.is_empty()),
         ("QUALIFY", select.qualify.is_some()),
-        ("CONNECT BY", select.connect_by.is_some()),
+        ("CONNECT BY", !select.connect_by.is_empty()),
         ("this form of TOP", select.top.as_ref().is_some_and(|top| top.percent || top.with_ties)),
         ("an empty select list", select.projection.is_empty()),
     ];

@@ -42,15 +42,21 @@ impl<'a> Planner<'a> {
         self.add_named_queries(syntax.with.as_ref())?;
         match &syntax.tree {
             ast::Statement::Insert(insert) => self.insert(insert, syntax.is_upsert),
-            ast::Statement::Update {
+            ast::Statement::Update(ast::Update {
                 table,
                 assignments,
                 from,
                 selection,
                 returning,
                 or: None,
+                order_by,
                 limit: None,
-            } if !matches!(from, Some(ast::UpdateTableFromKind::BeforeSet(_))) => {
+                on_cluster: None,
+                output: None,
+                settings: None,
+                update_token: _,
+                optimizer_hints: _,
+            }) if order_by.is_empty() && !matches!(from, Some(ast::UpdateTableFromKind::BeforeSet(_))) => {
                 let others = match from {
                     Some(ast::UpdateTableFromKind::AfterSet(others)) => &others[..],
                     _ => &[],
@@ -64,7 +70,7 @@ impl<'a> Planner<'a> {
                 };
                 self.change(Verb::Update, target(table)?, &syntax)
             }
-            ast::Statement::Update { .. } => {
+            ast::Statement::Update(_) => {
                 Err(expected("UPDATE table SET column = value, … [FROM …] [WHERE condition] [RETURNING …]"))
             }
             ast::Statement::Delete(ast::Delete {
@@ -75,6 +81,11 @@ impl<'a> Planner<'a> {
                 returning,
                 order_by: order,
                 limit,
+                on_cluster: None,
+                output: None,
+                settings: None,
+                delete_token: _,
+                optimizer_hints: _,
             }) if tables.is_empty() && from.len() == 1 => {
                 let syntax = ChangeSyntax {
                     assignments: &[],
@@ -87,12 +98,18 @@ impl<'a> Planner<'a> {
 
                 self.change(Verb::Delete, target(&from[0])?, &syntax)
             }
-            ast::Statement::Truncate {
-                table_names, partitions: None, identity: None, cascade: None, ..
-            } if table_names.len() == 1 => {
+            ast::Statement::Truncate(ast::Truncate {
+                table_names,
+                partitions: None,
+                identity: None,
+                cascade: None,
+                if_exists: false,
+                on_cluster: None,
+                table: _,
+            }) if table_names.len() == 1 => {
                 self.change(Verb::Truncate, (&table_names[0].name, None), &ChangeSyntax::default())
             }
-            ast::Statement::Truncate { .. } => Err(expected("TRUNCATE TABLE table")),
+            ast::Statement::Truncate(_) => Err(expected("TRUNCATE TABLE table")),
             _ => Err(expected(
                 "DELETE FROM table [USING …] [WHERE condition] [RETURNING …] [[ORDER BY …] LIMIT rows]",
             )),
@@ -154,6 +171,10 @@ impl<'a> Planner<'a> {
             partitioned: None,
             replace_into: false,
             insert_alias: None,
+            by_name: false,
+            overriding: None,
+            output: None,
+            multi_table_insert_type: None,
             columns,
             source,
             on,
@@ -172,7 +193,8 @@ impl<'a> Planner<'a> {
 
         let verb = if is_upsert { Verb::Upsert } else { Verb::Insert };
         let (id, table) = self.target_table(name, verb)?;
-        let mut targets = columns_of(table, columns.iter(), "specified")?;
+        let names = columns.iter().map(unqualified_column).collect::<Result<Vec<_>>>()?;
+        let mut targets = columns_of(table, names, "specified")?;
         if columns.is_empty() {
             targets = (0..table.visible().len()).collect();
         }
@@ -197,7 +219,8 @@ impl<'a> Planner<'a> {
             cells[column] = value;
         }
 
-        let target = Target { id, table, alias: insert.table_alias.as_ref() };
+        let alias = insert.table_alias.as_ref().map(|table_alias| &table_alias.alias);
+        let target = Target { id, table, alias };
         let on_conflict = on.as_ref().map(|on| self.on_conflict(on, target).map(Box::new)).transpose()?;
         let returning = self.returning(returning.as_deref(), target, &[])?;
         let action = Action::Insert(Insert { source, cells, preserved, on_conflict });
@@ -240,7 +263,7 @@ impl<'a> Planner<'a> {
 
     fn inserted_values(
         &mut self,
-        ast_rows: &'a [Vec<ast::Expr>],
+        ast_rows: &'a [ast::Parens<Vec<ast::Expr>>],
         table: &TableDef,
         targets: &[usize],
     ) -> Result<(Node, Vec<Expr>)> {
@@ -394,7 +417,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns the rows of a query that is only a VALUES list.
-fn plain_values(query: &ast::Query) -> Option<&[Vec<ast::Expr>]> {
+fn plain_values(query: &ast::Query) -> Option<&[ast::Parens<Vec<ast::Expr>>]> {
     match (&*query.body, &query.with, &query.order_by, &query.limit_clause, &query.fetch) {
         (SetExpr::Values(values), None, None, None, None) => Some(&values.rows),
         _ => None,
@@ -409,6 +432,13 @@ fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::
             Ok((name, alias.as_ref().map(|alias| &alias.name)))
         }
         _ => Err(expected("a single table name; list other tables in FROM or USING")),
+    }
+}
+
+fn unqualified_column(name: &ast::ObjectName) -> Result<&ast::Ident> {
+    match split_name(name)? {
+        (None, column) => Ok(column),
+        (Some(qualifier), _) => Err(expected("a column name without a table name").at(qualifier.span)),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Database;
 use crate::{Datum, ErrorKind, PlanBudget, PlanContext, Script, SqlError, plan};
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{cell::Cell, rc::Rc};
 use tollgate_schema::catalog::Catalog;
 

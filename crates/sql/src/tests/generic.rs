@@ -2,7 +2,7 @@
 
 use super::{Database, environment};
 use crate::*;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
 use tollgate_storage::{Scope, Store, replicated};
 

@@ -9,7 +9,7 @@ use crate::{
     plan,
     tests::{environment, flush},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{catalog::Catalog, ddl, record::decode_row, ring::Ring, value::Value};
 use tollgate_storage::{Scope, Store, dynamic};

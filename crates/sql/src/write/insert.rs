@@ -81,7 +81,7 @@ impl Write {
         let mut values = Vec::with_capacity(insert.cells.len());
         let table = catalog.table(self.table);
 
-        let mut row_partitions = SmallVec::<[usize; 4]>::new();
+        let mut row_partitions = SmallVec::<usize, 4>::new();
         let mut buffered = 0;
         let mut resolution = Resolution::default();
         let mut context = Context::new(self.frame, Partitions::Stores(stores), environment);

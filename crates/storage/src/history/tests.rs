@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{RowPrefetch, key::KeyColumn};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{
     row::{RowBuf, Slot},
     types::Type,

@@ -141,11 +141,11 @@ pub(super) struct TableCache {
 }
 
 /// The segments of one key in time order. They do not overlap.
-type KeySegments = SmallVec<[Arc<Segment>; 2]>;
+type KeySegments = SmallVec<Arc<Segment>, 2>;
 
 #[derive(Debug, Default)]
 struct Segments {
-    by_key: FxHashMap<SmallVec<[u8; 24]>, KeySegments>,
+    by_key: FxHashMap<SmallVec<u8, 24>, KeySegments>,
     clock: VecDeque<Arc<Segment>>,
     unreported_hits: u64,
 }

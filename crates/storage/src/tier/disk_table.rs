@@ -354,7 +354,7 @@ impl DiskTable {
     fn record_absent(&self, key: &[u8]) {
         let mut absent_keys = lock(&self.absent_keys);
         absent_keys.resize_with(ABSENT_KEYS, Key::new);
-        absent_keys[absent_slot(key)] = Key::from_slice(key);
+        absent_keys[absent_slot(key)] = Key::from(key);
     }
 
     /// Looks up a row by its encoded primary key, unless `is_hidden` accepts its locator.

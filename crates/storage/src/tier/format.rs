@@ -24,12 +24,12 @@ pub(super) const COLUMNS_BYTES_MAX: usize = 4096;
 /// A length that exceeds that of every stored key. Truncating a search key to it changes no comparison.
 pub(super) const SEARCH_BYTES_MAX: usize = 3 * COLUMNS_BYTES_MAX;
 
-pub(super) type Key = SmallVec<[u8; 96]>;
+pub(super) type Key = SmallVec<u8, 96>;
 
 pub(super) fn concat(parts: &[&[u8]]) -> Key {
     let mut key = Key::new();
     for part in parts.iter() {
-        key.extend_from_slice(part);
+        key.extend_from_slice_copy(part);
     }
     key
 }

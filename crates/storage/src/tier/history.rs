@@ -55,7 +55,7 @@ impl<'a> DiskHistory<'a> {
     /// Creates a cursor without looking up the key, because the unflushed rows may be all that is needed.
     #[inline(never)]
     fn new(rows: &'a DiskRows, key: &[u8], until_us: i64) -> DiskHistory<'a> {
-        let (_, key) = rows.pinned_keys.push(Key::from_slice(key));
+        let (_, key) = rows.pinned_keys.push(Key::from(key));
         let part = rows.table.resident().end_of(key).up_to(until_us).since(rows.earliest_us());
         DiskHistory { rows, part, live_from: part.end, segment_start: None }
     }

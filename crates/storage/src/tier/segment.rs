@@ -26,7 +26,7 @@ const SPLIT_SEGMENTS_MAX: usize = 64;
 /// there are none. The rows with one timestamp can span many segments.
 #[derive(Debug)]
 pub(super) struct Segment {
-    pub(super) key: SmallVec<[u8; 24]>,
+    pub(super) key: SmallVec<u8, 24>,
     pub(super) from: Position,
     /// The inclusive end of the range.
     pub(super) to: Position,

@@ -5,7 +5,7 @@
 //! restore the previous state. Some of the schema changes are prepared in advance.
 
 use crate::flusher::Flusher;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{collections::BTreeMap, ops::Bound::Unbounded, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},

@@ -1,7 +1,7 @@
 //! Assertions that a store or read snapshot matches the model.
 
 use crate::model::{Model, Rows, columns, key};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use std::ops::Bound;
 use tollgate_schema::{
     catalog::{TableId, TableKind},

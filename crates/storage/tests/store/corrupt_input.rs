@@ -1,7 +1,7 @@
 //! Fuzz tests: truncated, mutated or random effects and snapshot sections must never cause a panic.
 
 use crate::generate;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableId},

@@ -1,6 +1,6 @@
 //! Tests that updates preserve the insertion order of history rows with equal timestamps.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::Catalog,

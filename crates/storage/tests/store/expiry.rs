@@ -1,7 +1,7 @@
 //! Tests for expiry by cutoff, against a store that deletes each expired row.
 
 use crate::flusher::Flusher;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use std::{ops::Bound::Unbounded, sync::Arc};
 use tollgate_schema::{
     ddl,

@@ -1,6 +1,6 @@
 //! Compares unique expression indexes with a brute-force duplicate check, for each table organization.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
 use tollgate_schema::{
     ddl,

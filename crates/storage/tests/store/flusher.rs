@@ -1,7 +1,7 @@
 //! Flushes a store at random: installs come late, out of order or never, the disk fails, and the cache
 //! shrinks.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::sync::Arc;
 use tollgate_storage::{
     ReadSnapshot, Store,

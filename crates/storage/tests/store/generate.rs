@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     ddl,

@@ -2,7 +2,7 @@
 //! scope, and change nothing else.
 
 use crate::{generate, model::key};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableId},

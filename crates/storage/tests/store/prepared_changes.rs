@@ -2,7 +2,7 @@
 //! change and replicate to a follower, and rollback must restore the previous state.
 
 use crate::flusher::Flusher;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableId},

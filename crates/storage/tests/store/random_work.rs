@@ -7,7 +7,7 @@ use crate::{
     generate,
     model::{Model, is_fixed, key},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{collections::VecDeque, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind},

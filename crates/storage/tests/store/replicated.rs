@@ -5,7 +5,7 @@ use crate::{
     generate,
     model::{Model, key},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{convert::Infallible, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableId},

@@ -6,7 +6,7 @@ use crate::{
     golden::{hex, lines},
 };
 use expect_test::expect_file;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use std::{ops::Bound::Unbounded, sync::Arc};
 use tollgate_schema::{
     ddl, record,

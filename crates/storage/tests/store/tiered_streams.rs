@@ -1,7 +1,7 @@
 //! Tests for streams with rows on disk.
 
 use crate::flusher::Flusher;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{ddl, value::Value};
 use tollgate_storage::{Store, dynamic};
 

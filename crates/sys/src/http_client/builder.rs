@@ -2,7 +2,7 @@
 
 use super::url::Url;
 use reqwest::{ClientBuilder, blocking, redirect, retry};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use rustls::{ClientConfig, RootCertStore};
 use std::{
     io,
     sync::{Arc, OnceLock},
@@ -79,7 +79,7 @@ pub fn default_tls(url: &Url) -> io::Result<ClientConfig> {
         ));
     }
 
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(crate::tls::crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }

@@ -37,6 +37,12 @@ pub enum ClientCertificates<'a> {
     Required { authorities: &'a Path },
 }
 
+/// Returns the cryptography for all TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but it is our only crypto backend")]
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 /// Builds a server configuration for TLS 1.2 and 1.3.
 ///
 /// # Errors
@@ -49,7 +55,7 @@ pub fn server_config(
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let chain = pem::certificates(certificate)?;
     let private_key = pem::private_key(key)?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
 
     // Load the key separately first, so that an invalid key is attributed to the key file.
     provider
@@ -98,7 +104,7 @@ pub fn mutual_client_config(
 
 fn client_builder(authorities: &Path) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let roots = roots(authorities)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13, &TLS12])
         .map_err(|error| TlsFault::Setup(error.to_string()).in_file(authorities))?;
     Ok(builder.with_root_certificates(roots))

@@ -65,7 +65,7 @@ fn can_connect(
     roots.add(trusted.der().clone()).unwrap();
 
     let versions = if use_tls12 { [&TLS12] } else { [&TLS13] };
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&versions)
         .unwrap()
         .with_root_certificates(roots);

@@ -1,6 +1,6 @@
 //! Input mutations: bit flips, boundary values, truncation, repetition, splicing and token replacement.
 
-use rand::{Rng, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom as _};
 
 /// Maximum size of a mutated input.
 pub(super) const INPUT_BYTES_MAX: usize = 64 << 10;

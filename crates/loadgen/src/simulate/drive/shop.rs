@@ -2,7 +2,7 @@
 
 use crate::simulate::shop::{self, Checkout, DAY_US, HOUR_US, Shop};
 use anyhow::{Result, ensure};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, to_value};
 use std::collections::BTreeMap;

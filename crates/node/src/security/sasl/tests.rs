@@ -3,7 +3,7 @@
 use super::{testing::OneUser, *};
 use crate::security::verifier::Hash;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 const SALT: &[u8] = b"of sixteen bytes";
 const SCRAM: [Mechanism; 2] = [Mechanism::ScramSha256, Mechanism::ScramSha512];

@@ -85,7 +85,7 @@ impl Tracer {
     pub fn end(&self, span: Span) {
         // The processor does not report the spans that it drops, so its queue must never overflow.
         let reserve = |queued| (queued < self.queue_size).then_some(queued + 1);
-        if self.progress.queued.fetch_update(Relaxed, Relaxed, reserve).is_ok() {
+        if self.progress.queued.try_update(Relaxed, Relaxed, reserve).is_ok() {
             self.processor.on_end(span_data(span));
         } else {
             self.progress.dropped.fetch_add(1, Relaxed);

@@ -128,7 +128,7 @@ impl Buf for Parts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     #[test]
     fn random_operations_match_vec_model() {

@@ -87,7 +87,7 @@ fn write(record: &Record, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
     use crate::kafka::records::{BatchWriter, Batches, Compression, NewRecord, Producer};
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     #[test]
     fn retained_records_are_unchanged() {

@@ -2,7 +2,7 @@
 
 use super::{batch::HEADER_BYTES, cursor::Cursor, *};
 use bytes::{Bytes, BytesMut};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 const BYTES_MAX: usize = 64 << 20;
 

@@ -16,7 +16,7 @@ pub struct DecisionOutline<'a> {
     pub action: &'a str,
     /// The score, if one could be computed.
     pub score: Option<u8>,
-    pub rules: SmallVec<[&'a str; 4]>,
+    pub rules: SmallVec<&'a str, 4>,
     pub shadow_action: Option<Cow<'a, str>>,
     pub is_imported: bool,
     /// Whether the decision was not stored when it was made.

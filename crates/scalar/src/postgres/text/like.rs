@@ -57,7 +57,7 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
         super::like(text, pattern, escape, &mut Budget::new(0, &mut |_| Ok(()))).unwrap()

@@ -1,7 +1,7 @@
 //! Tests of the registry's Confluent-compatible responses and of replaying its changes.
 
 use super::{level::Level, *};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value as Json, json};
 
 const A: &str = r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"}]}"#;

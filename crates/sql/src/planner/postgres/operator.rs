@@ -103,7 +103,9 @@ impl<'a> Planner<'a> {
                 }
                 _ => return Ok(None),
             },
-            E::InList { expr, list, negated } if !matches!(**expr, E::Tuple(_)) => {
+            E::In { expr, target: ast::InTarget::List(list), negated, global: false }
+                if !matches!(**expr, E::Tuple(_)) =>
+            {
                 self.postgres_in_list(expr, list)?.negated_if(*negated)
             }
             E::AnyOp { left, compare_op: op, right, .. } | E::AllOp { left, compare_op: op, right }
@@ -112,27 +114,22 @@ impl<'a> Planner<'a> {
                 self.quantified_match(left, &symbol_of(op), matches!(expr, E::AnyOp { .. }), right)?
             }
             E::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.pattern_match("~~", [expr, pattern], escape_char.as_ref())?.negated_if(*negated)
+                self.pattern_match("~~", [expr, pattern], escape_char.as_deref())?.negated_if(*negated)
             }
             E::ILike { negated, any: false, expr, pattern, escape_char } => {
-                self.pattern_match("~~*", [expr, pattern], escape_char.as_ref())?.negated_if(*negated)
+                self.pattern_match("~~*", [expr, pattern], escape_char.as_deref())?.negated_if(*negated)
             }
             E::SimilarTo { negated, expr, pattern, escape_char } => {
-                self.pattern_match("_similar", [expr, pattern], escape_char.as_ref())?.negated_if(*negated)
+                self.pattern_match("_similar", [expr, pattern], escape_char.as_deref())?.negated_if(*negated)
             }
             _ => return Ok(None),
         }))
     }
 
-    fn pattern_match(
-        &mut self,
-        name: &str,
-        operands: [&'a E; 2],
-        escape: Option<&ast::Value>,
-    ) -> Result<Expr> {
+    fn pattern_match(&mut self, name: &str, operands: [&'a E; 2], escape: Option<&'a E>) -> Result<Expr> {
         let mut arguments = self.exprs(operands)?;
         if let Some(escape) = escape {
-            arguments.push(self.literal(escape)?);
+            arguments.push(self.expr(escape)?);
         }
         Ok(self.apply(name, arguments)?.expr)
     }

@@ -186,7 +186,10 @@ fn arbiters(table: &TableDef, target: Option<&ast::ConflictTarget>) -> Result<Ve
             ));
         }
         None => keys.collect(),
-        Some(ast::ConflictTarget::Columns(names)) => {
+        Some(ast::ConflictTarget::Columns { predicate: Some(_), .. }) => {
+            return Err(expected("ON CONFLICT (columns) without an index predicate"));
+        }
+        Some(ast::ConflictTarget::Columns { columns: names, predicate: None }) => {
             let wanted = BTreeSet::from_iter(columns_of(table, names, "specified")?);
             let key = keys.find(|(.., columns)| BTreeSet::from_iter(columns.iter().copied()) == wanted);
             vec![key.ok_or_else(|| {

@@ -2,7 +2,7 @@
 //! string.
 
 use super::tables::Table;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 /// A type whose operations behave the same in both engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tests of persisted group state: its encoding, restoration and handling of corrupt data.
 
 use super::*;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 fn example() -> Vec<u8> {
     let mut groups = groups();

@@ -8,7 +8,7 @@ use super::{
     frames, seeds,
 };
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 #[test]
 fn truncation_at_every_length() {

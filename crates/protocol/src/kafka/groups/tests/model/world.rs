@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::client::{Client, ClientState, REQUEST_TIMEOUT_MS};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::VecDeque;
 
