@@ -8,7 +8,10 @@ use rdkafka::{
     consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext},
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 use tollgate_config::import::{ImportConfig, Position};
 use tollgate_procedures::builtin::imports::{PartitionOffset, SourceTopic};
 
@@ -51,11 +54,14 @@ pub(crate) fn config(import: &ImportConfig) -> ClientConfig {
 pub(crate) struct Errors {
     connection: Mutex<Option<String>>,
     commit: Mutex<Option<KafkaError>>,
+    /// The number of log messages handled.
+    logged: AtomicU64,
 }
 
 impl ClientContext for Errors {
     fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(target: "librdkafka", facility, "{message}");
+        self.logged.fetch_add(1, Relaxed);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -131,8 +137,14 @@ impl Source {
         // A poll also returns nothing after some kinds of event, so a single empty result proves little.
         const EMPTY_POLLS_MAX: usize = 8;
 
-        for _ in 0..EMPTY_POLLS_MAX {
-            while self.client.poll(Duration::ZERO).is_some() {}
+        // Any number of log messages can precede an error, so they do not count as empty results.
+        let logged = &self.client.context().logged;
+        let mut empty_polls = 0;
+        while empty_polls < EMPTY_POLLS_MAX {
+            let logged_before = logged.load(Relaxed);
+            if self.client.poll(Duration::ZERO).is_none() && logged.load(Relaxed) == logged_before {
+                empty_polls += 1;
+            }
         }
     }
 
