@@ -159,21 +159,33 @@ fn build_server(directory: &Path, name: &str, text: &str) -> PathBuf {
 
 /// Returns a compiler command that links against the Tollgate library of this test run.
 fn rustc(project: &Path) -> Command {
-    let libraries = std::env::current_exe().unwrap().with_file_name("");
+    // Cargo writes each compilation's output to `build/PACKAGE/HASH/out`.
+    let build = Path::new(env!("CARGO_BIN_EXE_tollgate")).with_file_name("build");
+    let library = newest_library(&build.join("tollgate"));
+
     let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
-    rustc.arg(format!("--extern=tollgate={}", newest_library(&libraries).display()));
-    rustc.arg(format!("-Ldependency={}", libraries.display())).env("CARGO_MANIFEST_DIR", project);
+    for extension in ["rlib", "rmeta"] {
+        rustc.arg(format!("--extern=tollgate={}", library.with_extension(extension).display()));
+    }
+    for compilation in entries(&build).flat_map(|package| entries(&package)) {
+        rustc.arg(format!("-Ldependency={}", compilation.join("out").display()));
+    }
+
+    rustc.env("CARGO_MANIFEST_DIR", project);
     rustc
 }
 
-/// Returns the most recently built Tollgate library, since older ones may be stale.
-fn newest_library(directory: &Path) -> PathBuf {
-    let files = fs::read_dir(directory).unwrap().map(Result::unwrap);
-    let is_library = |name: &str| name.starts_with("libtollgate-") && name.ends_with(".rlib");
-    let libraries = files.filter(|file| is_library(&file.file_name().to_string_lossy()));
+/// Returns the most recently built library of a package, since older ones may be stale.
+fn newest_library(package: &Path) -> PathBuf {
+    let files = entries(package).flat_map(|compilation| entries(&compilation.join("out")));
+    let libraries = files.filter(|file| file.extension().is_some_and(|extension| extension == "rlib"));
 
     libraries
         .max_by_key(|file| file.metadata().unwrap().modified().unwrap())
         .expect("the library has been built")
-        .path()
+}
+
+/// Returns the paths in a directory, or nothing if it does not exist.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path())
 }

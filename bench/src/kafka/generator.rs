@@ -13,7 +13,8 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn find() -> anyhow::Result<Generator> {
         // Reuse the librdkafka that Cargo built for this program, because it is optimized.
-        let builds = std::fs::read_dir(std::env::current_exe()?.with_file_name("build"))?;
+        let package = std::env::current_exe()?.with_file_name("build").join("rdkafka-sys");
+        let builds = std::fs::read_dir(package).into_iter().flatten();
         let examples = builds
             .filter_map(|entry| Some(entry.ok()?.path().join("out")))
             .find(|directory| directory.join("src/librdkafka.a").exists())

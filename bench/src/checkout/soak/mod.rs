@@ -230,7 +230,9 @@ mod tests {
     #[test]
     #[ignore = "requires the server binary; run by `cargo xtask nightly`"]
     fn short_run_reads_every_gauge() {
-        let binary = std::env::current_exe().unwrap().parent().unwrap().with_file_name("tollgate");
+        let test_binary = std::env::current_exe().unwrap();
+        let mut candidates = test_binary.ancestors().map(|directory| directory.join("tollgate"));
+        let binary = candidates.find(|path| path.is_file()).expect("the server has been built");
         let binary = format!("--tollgate={}", binary.display());
         let args = parse(&[&binary, "--rate=200", "--ttl-seconds=1", "--periods=2", "--note-bytes=8000"]);
 
