@@ -388,10 +388,15 @@ fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
     server.sql("INSERT INTO cards (card_id, name, cents) VALUES (1, 'A', 0)");
     let long = ["length(repeat(name, 1000000))"; 200].join(",");
     let constants = ["repeat('x', 1000000)"; 500].join(",");
+    let backtracking = format!("{}1{}", "POSITION(".repeat(40), ")".repeat(40));
 
     for (text, error) in [
         (format!("SELECT {}'1'", "INTERVAL ".repeat(2_900)), "nested too deeply"),
-        (format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)), "too complex"),
+        (
+            format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)),
+            "an expression",
+        ),
+        (format!("CREATE PROCEDURE p AS SELECT '{}', {backtracking}", "x".repeat(200_000)), "too complex"),
         (
             (0..4).map(|index| format!("CREATE PROCEDURE p{index} AS SELECT {constants};")).collect(),
             "all procedures and views combined",

@@ -1,4 +1,4 @@
--- The parser accepts the syntax of many databases. Each clause must take effect or be rejected, never ignored.
+-- The parser accepts the syntax of many databases. Each clause must take effect or be rejected.
 CREATE TABLE t (id INTEGER NOT NULL, n INTEGER, tag VARCHAR(9), PRIMARY KEY (id));
 PARTITION TABLE t ON COLUMN id;
 -- end of schema

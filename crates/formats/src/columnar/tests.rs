@@ -135,7 +135,8 @@ fn corrupt_file_is_rejected() {
 }
 
 fn foreign_file(array: ArrayRef, codec: Compression) -> Vec<u8> {
-    let batch = RecordBatch::try_from_iter([("c", array)]).unwrap();
+    let is_nullable = array.is_nullable();
+    let batch = RecordBatch::try_from_iter_with_nullable([("c", array, is_nullable)]).unwrap();
     let properties = WriterProperties::builder().set_compression(codec).build();
     let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), Some(properties)).unwrap();
     writer.write(&batch).unwrap();
