@@ -57,6 +57,8 @@ const SESSION: &[Entry] = &[
     // Queries run on the leader, so every node presents itself as a primary.
     ("pg_is_in_recovery pg_is_wal_replay_paused", "-> boolean", |_, _| Ok(false.into())),
     ("pg_my_temp_schema", "-> oid", |_, _| Ok(0.into())),
+    // There are no temporary schemas.
+    ("pg_is_other_temp_schema", "oid -> boolean", |_, _| Ok(false.into())),
     ("pg_advisory_unlock_all", "-> text", |_, _| Ok("".into())),
     ("pg_encoding_to_char", "bigint -> text", |_, args| {
         Ok(if args[0].integer() == 6 { "UTF8" } else { "" }.into())
