@@ -15,6 +15,12 @@ const FILES: [(&str, &str); 6] = [
     ("tollgate.service", "usr/lib/systemd/system/tollgate.service"),
 ];
 
+/// Returns the directory of Debian's shared libraries. It must be searched first, because a separately
+/// installed compiler may have registered its own `libgcc_s`, which the target systems do not have.
+pub(super) fn library_directory() -> String {
+    format!("/lib/{}-linux-gnu", std::env::consts::ARCH)
+}
+
 /// Returns the packages that provide the server's shared libraries, in `Depends` format.
 pub(super) fn libraries(release: &Release<'_>) -> Result<String> {
     // dpkg-shlibdeps requires a `debian/control` file and expects the binary to be inside a package tree.
@@ -22,7 +28,8 @@ pub(super) fn libraries(release: &Release<'_>) -> Result<String> {
     write(&release.staging.join("debian/control"), "")?;
 
     let mut shlibdeps = Command::new("dpkg-shlibdeps");
-    shlibdeps.args(["-O", "--warnings=0"]).arg(release.server()).current_dir(&release.staging);
+    shlibdeps.args(["-O", "--warnings=0", &format!("-l{}", library_directory())]);
+    shlibdeps.arg(release.server()).current_dir(&release.staging);
 
     let output = capture_stdout(&mut shlibdeps)?;
     Ok(output.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps reported no dependencies")?.to_string())

@@ -63,7 +63,9 @@ fn fill(release: &Release<'_>, libraries: &str, tree: &Path) -> Result<()> {
     }
 
     let copy_from_host = |path: &str| copy(Path::new(path), &tree.join(path.trim_start_matches('/')));
-    let loaded = capture_stdout(Command::new("ldd").arg(release.server()))?;
+    let mut ldd = Command::new("ldd");
+    ldd.env("LD_LIBRARY_PATH", super::debian::library_directory()).arg(release.server());
+    let loaded = capture_stdout(&mut ldd)?;
     ensure!(!loaded.contains("not found"), "a shared library is missing:\n{loaded}");
 
     for library in loaded.split_whitespace().filter(|word| word.starts_with('/')) {
