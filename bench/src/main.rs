@@ -41,6 +41,10 @@ use crate::{
 };
 use clap::Parser;
 
+// These dependencies only enable the features of the workspace's test build.
+#[cfg(test)]
+use {tollgate_backup as _, workspace_hack as _};
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

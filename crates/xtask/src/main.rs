@@ -17,6 +17,10 @@ use std::process::ExitCode;
 use steps::{FULL, Steps, Workspace};
 use suites::Tier;
 
+// This dependency only enables the features of the workspace's test build.
+#[cfg(test)]
+use workspace_hack as _;
+
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
