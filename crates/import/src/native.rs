@@ -2,10 +2,8 @@
 
 #![allow(unsafe_code, reason = "calls librdkafka directly")]
 
-use rdkafka::{
-    ClientContext, bindings as native, client::Client, error::RDKafkaErrorCode as Code,
-    message::BorrowedMessage,
-};
+use rdkafka::{ClientContext, client::Client, error::RDKafkaErrorCode as Code, message::BorrowedMessage};
+use rdkafka_sys::bindings as native;
 use std::{
     ffi::{CStr, CString},
     ptr, slice,
