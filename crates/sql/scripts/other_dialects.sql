@@ -40,7 +40,14 @@ SELECT id FROM t WHERE tag IS JSON;
 SELECT id FROM t WHERE tag GLOB 'a*';
 > error: line 1, column 28: no infix parser for token Word(Word { value: "GLOB", quote_style: None, keyword: GLOB })
 SELECT id FROM t PARTITION (p0);
-> error: line 1, column 1: this kind of table is not supported
+> error: line 1, column 1: PARTITION after a table name is not supported
+SELECT id FROM t WITH ORDINALITY;
+> error: line 1, column 1: WITH ORDINALITY on a table is not supported
+SELECT id FROM t WHERE EXISTS (SELECT 1 FROM t global JOIN t b ON b.id = t.id AND b.id = 1);
+> error: line 1, column 1: GLOBAL JOIN is not supported; for a table alias, write AS global
+SELECT id FROM t WHERE EXISTS (SELECT 1 FROM t AS global JOIN t b ON b.id = t.id AND b.id = 1);
+> ID INTEGER
+> 1
 SELECT id FROM t PREWHERE id = 1;
 > error: line 1, column 1: PREWHERE is not supported
 SELECT id FROM t LIMIT 1 BY n;
@@ -77,6 +84,20 @@ UPDATE t SET n = 0 OUTPUT n;
 > error: line 1, column 1: expected UPDATE table SET column = value, … [FROM …] [WHERE condition] [RETURNING …]
 UPDATE t SET n = 0 SETTINGS threads = 1;
 > error: line 1, column 1: expected UPDATE table SET column = value, … [FROM …] [WHERE condition] [RETURNING …]
+UPDATE t PARTITION (p0) SET n = 0;
+> error: line 1, column 1: PARTITION after a table name is not supported
+UPDATE t WITH (NOLOCK) SET n = 0;
+> error: line 1, column 1: a table hint is not supported
+DELETE FROM t PARTITION (p0);
+> error: line 1, column 1: PARTITION after a table name is not supported
+DELETE FROM t WITH (NOLOCK);
+> error: line 1, column 1: a table hint is not supported
+DELETE FROM t WITH ORDINALITY;
+> error: line 1, column 1: WITH ORDINALITY on a table is not supported
+TRUNCATE TABLE t PARTITION (n = 1);
+> error: line 1, column 1: expected TRUNCATE TABLE table
+INSERT INTO t PARTITION (n = 1) VALUES (3, 0, 'c');
+> error: line 1, column 1: expected INSERT INTO table [(columns)] followed by VALUES or a query
 DELETE FROM t OUTPUT n;
 > error: line 1, column 1: expected DELETE FROM table [USING …] [WHERE condition] [RETURNING …] [[ORDER BY …] LIMIT rows]
 DELETE FROM t ON CLUSTER other;

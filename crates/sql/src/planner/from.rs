@@ -30,6 +30,43 @@ enum Outer {
     Both,
 }
 
+/// Rejects the modifiers that other SQL dialects allow on a table name, such as PARTITION and locking hints.
+pub(super) fn reject_table_modifiers(factor: &TableFactor) -> Result<()> {
+    // Every field is listed, so that a new one in the parser is a compile error and cannot be ignored.
+    let TableFactor::Table {
+        name: _,
+        alias: _,
+        sample: _,
+        args,
+        with_hints,
+        version,
+        with_ordinality,
+        partitions,
+        json_path,
+        index_directives,
+        inheritance,
+    } = factor
+    else {
+        return Ok(());
+    };
+
+    let modifiers = [
+        ("PARTITION after a table name", !partitions.is_empty()),
+        ("a table hint", !with_hints.is_empty()),
+        ("an index hint", !index_directives.is_empty()),
+        ("a table version", version.is_some()),
+        ("a JSON path after a table name", json_path.is_some()),
+        ("table inheritance", inheritance.is_some()),
+        ("WITH ORDINALITY on a table", *with_ordinality && args.is_none()),
+        ("SETTINGS in a function call", args.as_ref().is_some_and(|args| args.settings.is_some())),
+    ];
+
+    match modifiers.into_iter().find(|(_, is_present)| *is_present) {
+        Some((modifier, _)) => Err(SqlError::unsupported(modifier)),
+        None => Ok(()),
+    }
+}
+
 impl<'a> Planner<'a> {
     pub(super) fn from(&mut self, items: &'a [ast::TableWithJoins]) -> Result<Relation> {
         let Some((first, others)) = items.split_first() else {
@@ -50,6 +87,12 @@ impl<'a> Planner<'a> {
     fn joins(&mut self, item: &'a ast::TableWithJoins, preceding: &[Field]) -> Result<Relation> {
         let mut left = self.factor(&item.relation, preceding)?;
         for join in &item.joins {
+            if join.global {
+                return Err(SqlError::syntax(
+                    "GLOBAL JOIN is not supported; for a table alias, write AS global",
+                ));
+            }
+
             let (outer, constraint) = match &join.join_operator {
                 JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
                     (Outer::Neither, on)
@@ -202,17 +245,10 @@ impl<'a> Planner<'a> {
 
     fn factor(&mut self, factor: &'a TableFactor, preceding: &[Field]) -> Result<Relation> {
         self.count_relation()?;
+        reject_table_modifiers(factor)?;
+
         let (relation, alias) = match factor {
-            TableFactor::Table {
-                name,
-                alias,
-                args: None,
-                version: None,
-                sample,
-                with_hints,
-                partitions,
-                ..
-            } if with_hints.is_empty() && partitions.is_empty() => {
+            TableFactor::Table { name, alias, args: None, sample, .. } => {
                 let table = self.table(name)?;
                 (self.sampled(table, sample.as_ref())?, alias)
             }

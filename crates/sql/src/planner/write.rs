@@ -3,7 +3,10 @@
 
 mod clauses;
 
-use super::{Planner, Relation, Typed, expression::start_of, split_name, tokens::TokenUse};
+use super::{
+    Planner, Relation, Typed, expression::start_of, from::reject_table_modifiers, split_name,
+    tokens::TokenUse,
+};
 use crate::{
     Constraint, Datum, ErrorKind, SqlError, SqlType, Verb, Write,
     error::Result,
@@ -425,6 +428,8 @@ fn plain_values(query: &ast::Query) -> Option<&[ast::Parens<Vec<ast::Expr>>]> {
 }
 
 fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::Ident>)> {
+    reject_table_modifiers(&item.relation)?;
+
     match &item.relation {
         TableFactor::Table { name, alias, args: None, sample: None, .. }
             if item.joins.is_empty() && alias.iter().all(|alias| alias.columns.is_empty()) =>
