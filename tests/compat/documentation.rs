@@ -11,13 +11,14 @@ use std::{path::Path, process::Command};
 const TUTORIAL: &str = "docs/getting-started/tutorial.md";
 const SEPARATOR: &str = "--- end of step ---";
 
-/// Substitutes the binary under test for both documented ways to run Tollgate.
+/// Substitutes the binary under test for both documented ways to run Tollgate. The demo can overload an
+/// unoptimized server, so curl retries after status 503.
 const PRELUDE: &str = r#"
 exec 2>&1
 ip link set lo up
 tollgate() { "$TOLLGATE" "$@"; }
 cargo() { test "$1" = tollgate && "$TOLLGATE" "${@:2}"; }
-curl() { command curl --silent --show-error --noproxy '*' "$@"; }
+curl() { command curl --silent --show-error --retry 30 --noproxy '*' "$@"; }
 python() { "$PYTHON" "$@"; }
 wait_for_server() { curl --fail --retry 180 --retry-delay 1 --retry-all-errors 127.0.0.1:8080/api/v1/health; }
 "#;

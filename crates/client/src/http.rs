@@ -1,7 +1,8 @@
 //! A blocking client for the server's HTTP API. It must not be used on an async runtime.
 //!
-//! Requests are never retried. After [`ClientError::Lost`], the server may or may not have executed the
-//! request; after a failure to connect, it has not.
+//! [`get`], [`delete`] and [`post`] repeat a request that the server has rejected as busy. Nothing else is
+//! retried. After [`ClientError::Lost`], the server may or may not have executed the request; after a failure
+//! to connect, it has not.
 
 use crate::{ClientError, Credentials, ServerAddress, address::HTTP_PORT};
 use reqwest::{
@@ -20,6 +21,10 @@ use tollgate_sys::http_client::{self, RequestError, Url};
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 /// Timeout for the response headers and for each read of the body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of attempts while the server is busy.
+const BUSY_ATTEMPTS_MAX: u32 = 30;
+/// Delay between those attempts. It equals the server's `Retry-After`.
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A buffered response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +47,20 @@ impl HttpResponse {
 
 /// Sends `GET` with the credentials from the environment. A denial of access is returned as an error.
 pub fn get(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
-    check_access(server, request(server, &Credentials::from_env()?, "GET", path, b"")?)
+    fetch(server, "GET", path, b"")
 }
 
 /// Like [`get`], with the method `DELETE`.
 pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
-    check_access(server, request(server, &Credentials::from_env()?, "DELETE", path, b"{}")?)
+    fetch(server, "DELETE", path, b"{}")
+}
+
+fn fetch(server: &ServerAddress, method: &str, path: &str, json: &[u8]) -> Result<HttpResponse, ClientError> {
+    let client = HttpClient::new(server, &Credentials::from_env()?)?;
+    match client.send_until_admitted(method, path, json, BUSY_RETRY_DELAY)? {
+        Outcome::Accepted(response) => client.buffer(response),
+        Outcome::Rejected(response) => check_access(server, response),
+    }
 }
 
 fn check_access(server: &ServerAddress, response: HttpResponse) -> Result<HttpResponse, ClientError> {
@@ -77,15 +90,12 @@ pub fn post_with_timeout(
     timeout: Duration,
 ) -> Result<impl Read + use<>, ClientError> {
     let client = HttpClient::with_timeout(server, &Credentials::from_env()?, timeout)?;
-    let response = client.send("POST", path, json)?;
-    let status = response.status();
-    if matches!(status.as_u16(), 200 | 202) {
-        return Ok(StreamedBody { response, server: client.server });
+    match client.send_until_admitted("POST", path, json, BUSY_RETRY_DELAY)? {
+        Outcome::Accepted(response) => Ok(StreamedBody { response, server: client.server }),
+        Outcome::Rejected(response) => {
+            Err(ClientError::Refused { server: client.server, reason: response.error_message() })
+        }
     }
-
-    let reason =
-        client.buffer(response)?.error().map_or_else(|| format!("HTTP {status}"), |error| error.message);
-    Err(ClientError::Refused { server: client.server, reason })
 }
 
 /// Calls [`HttpClient::request`] on a new connection.
@@ -97,6 +107,13 @@ pub fn request(
     json: &[u8],
 ) -> Result<HttpResponse, ClientError> {
     HttpClient::new(server, credentials)?.request(method, path, json)
+}
+
+/// The server's final response to a request.
+enum Outcome {
+    /// Status 200 or 202. The body is still unread.
+    Accepted(Response),
+    Rejected(HttpResponse),
 }
 
 /// A pool of connections to one server, which threads can share.
@@ -134,6 +151,34 @@ impl HttpClient {
     /// If `path` does not begin with `/`.
     pub fn request(&self, method: &str, path: &str, json: &[u8]) -> Result<HttpResponse, ClientError> {
         self.buffer(self.send(method, path, json)?)
+    }
+
+    /// Repeats a request while the server is busy. This is safe for any method, because the server reports
+    /// `busy` only if it has changed nothing.
+    #[expect(clippy::disallowed_methods, reason = "a busy server sends no event to wait for")]
+    fn send_until_admitted(
+        &self,
+        method: &str,
+        path: &str,
+        json: &[u8],
+        retry_delay: Duration,
+    ) -> Result<Outcome, ClientError> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let response = self.send(method, path, json)?;
+            if matches!(response.status().as_u16(), 200 | 202) {
+                return Ok(Outcome::Accepted(response));
+            }
+
+            let response = self.buffer(response)?;
+            let is_busy = response.error().is_some_and(|error| error.code == "busy");
+            if !is_busy || attempts == BUSY_ATTEMPTS_MAX {
+                return Ok(Outcome::Rejected(response));
+            }
+
+            std::thread::sleep(retry_delay);
+        }
     }
 
     fn send(&self, method: &str, path: &str, json: &[u8]) -> Result<Response, ClientError> {
@@ -258,6 +303,31 @@ mod tests {
         assert_eq!(send().unwrap(), HttpResponse { status: 200, body: b"[]".to_vec() });
         assert_eq!(send().unwrap().status, 404);
         assert!(matches!(send(), Err(ClientError::Lost { .. })));
+    }
+
+    const BUSY: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 42\r\n\r\n\
+                        {\"error\":{\"code\":\"busy\",\"message\":\"busy\"}}";
+
+    #[test]
+    fn request_is_repeated_while_the_server_is_busy() {
+        let server = serve(&[BUSY, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]"]);
+        assert_eq!(io::read_to_string(post(&server, "/path", b"{}").unwrap()).unwrap(), "[]");
+    }
+
+    #[test]
+    fn retries_end_at_the_limit_or_at_another_error() {
+        const PAUSED: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 54\r\n\r\n\
+                              {\"error\":{\"code\":\"writes_refused\",\"message\":\"paused\"}}";
+        let final_message = |responses| {
+            let client = HttpClient::new(&serve(responses), &Credentials::default()).unwrap();
+            match client.send_until_admitted("POST", "/path", b"{}", Duration::ZERO).unwrap() {
+                Outcome::Accepted(_) => panic!("expected a rejection"),
+                Outcome::Rejected(response) => response.error_message(),
+            }
+        };
+
+        assert_eq!(final_message(&[BUSY; BUSY_ATTEMPTS_MAX as usize]), "busy");
+        assert_eq!(final_message(&[BUSY, PAUSED]), "paused");
     }
 
     #[test]
