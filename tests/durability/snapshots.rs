@@ -5,7 +5,9 @@ use crate::support::{Server, ad_hoc, http, line, wait};
 use std::{
     collections::BTreeMap,
     fs,
+    ops::Range,
     path::{Path, PathBuf},
+    time::Duration,
 };
 use tollgate_schema::value::Value;
 
@@ -52,6 +54,31 @@ fn newest_snapshots(server: &Server) -> Vec<PathBuf> {
         .map(|path| (path.file_name().unwrap().to_str().unwrap()[..8].to_string(), path))
         .collect();
     by_group.into_values().collect()
+}
+
+#[test]
+fn many_schema_changes_trigger_a_snapshot_across_restarts() {
+    let status = |server: &Server| http::get(server.http, "/api/v1/status").unwrap().json();
+    let create_roles = |server: &Server, numbers: Range<u32>| {
+        let mut connection = server.connect();
+        for number in numbers {
+            ad_hoc::value(&mut connection, &format!("CREATE ROLE role_{number}"));
+        }
+    };
+
+    let mut server = Server::start();
+    create_roles(&server, 0..60);
+    assert_eq!(status(&server)["snapshots"]["taken"], 0);
+
+    // The replayed changes count, too.
+    server.kill();
+    server.restart();
+    create_roles(&server, 60..110);
+    server.wait_for_log("snapshot taken");
+
+    // The count starts again, so no further snapshot is due.
+    wait::pause(Duration::from_secs(2));
+    assert_eq!(status(&server)["snapshots"]["taken"], 1);
 }
 
 #[test]

@@ -185,6 +185,12 @@ impl Store {
         self.change_catalog_with(next.into(), now_us, BTreeMap::new(), &[])
     }
 
+    /// Returns the number of catalog changes since the store was created or loaded from a snapshot, including
+    /// those that were replayed or rolled back.
+    pub fn catalog_changes(&self) -> u64 {
+        self.catalog_changes
+    }
+
     /// Like `change_catalog`, but uses the tables and views in `prebuilt` instead of migrating them, and
     /// continues `validations` instead of checking all rows.
     pub(crate) fn change_catalog_with(
@@ -206,6 +212,7 @@ impl Store {
         let before = self.catalog.clone();
         let replaced = self.switch_catalog(next.catalog, prebuilt, Switch::Change { now_us })?;
         self.fingerprint = next.fingerprint.into();
+        self.catalog_changes += 1;
 
         if self.is_recording {
             self.undo.push(Inverse::Catalog, 0, &[]);

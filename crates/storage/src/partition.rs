@@ -40,6 +40,7 @@ pub struct Store {
     pub(crate) trims: VecDeque<(u64, TableId, u64)>,
     /// The previous state for each catalog change that can still be rolled back.
     pub(crate) earlier_catalogs: VecDeque<EarlierCatalog>,
+    pub(crate) catalog_changes: u64,
     /// Replaced tables that are waiting to be dropped on another thread.
     pub(crate) replaced: Vec<StoredTable>,
     /// The catalog's fingerprint, computed on first use.
@@ -94,6 +95,7 @@ impl Store {
             undo: UndoLog::default(),
             trims: Default::default(),
             earlier_catalogs: Default::default(),
+            catalog_changes: 0,
             replaced: Vec::new(),
             fingerprint: OnceLock::new(),
             effects: Vec::new(),

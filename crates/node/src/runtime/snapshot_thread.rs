@@ -1,5 +1,5 @@
-//! The snapshot thread, which writes partition snapshots when the WAL has grown enough, when rows must leave
-//! `memory`, or on request.
+//! The snapshot thread, which writes partition snapshots when the WAL has grown enough, after many schema
+//! changes, when rows must leave `memory`, or on request.
 //!
 //! It works from copy-on-write read snapshots, so the executors keep running. Afterward, the WAL is truncated
 //! up to the previous snapshot. The thread also installs snapshots from other nodes, preallocates WAL
@@ -135,6 +135,8 @@ struct Snapshots {
     stop: Arc<StopSignal>,
     files: SnapshotFiles,
     growth: LogGrowth,
+    /// The number of catalog changes when the last snapshot started.
+    covered_catalog_changes: u64,
     /// The WAL boundary of the purge in progress.
     seal: Option<purge::Seal>,
     compactor: Sender<compactor::Request>,
@@ -151,6 +153,10 @@ struct Snapshots {
 
 /// Interval between checks of WAL growth.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Number of catalog changes that triggers a snapshot. Replaying one parses the whole schema, which takes far
+/// longer than replaying the same amount of row changes, so the WAL's size does not bound the recovery time.
+const CATALOG_CHANGES_MAX: u64 = 100;
 
 /// The minimum delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
@@ -224,9 +230,9 @@ impl Snapshots {
             stop,
             files,
             growth,
+            covered_catalog_changes: 0,
             compactor,
             seal: None,
-
             purge_stage: None,
             memory: memory::MemoryState::default(),
             reclaim: reclaim::ReclaimState::new(),
@@ -299,6 +305,7 @@ impl Snapshots {
         let needs_maintenance =
             self.memory.has_unbuilt_indexes() || self.memory.needs_maintenance() && !self.is_disk_low();
         let is_wanted = self.uncovered_bytes() > self.source.config.snapshot.log_bytes
+            || self.uncovered_catalog_changes() >= CATALOG_CHANGES_MAX
             || self.memory.is_short && self.memory.can_shrink()
             || needs_maintenance && !self.is_maintenance_paused()
             || self.source.replication.read(Consensus::needs_snapshots);
@@ -307,6 +314,11 @@ impl Snapshots {
 
     fn uncovered_bytes(&self) -> u64 {
         self.growth.uncovered_bytes(self.appended_bytes())
+    }
+
+    fn uncovered_catalog_changes(&self) -> u64 {
+        // The count restarts when a partition is replaced, which causes at most one unnecessary snapshot.
+        self.source.board.catalog_changes().abs_diff(self.covered_catalog_changes)
     }
 
     fn may_retry(&self) -> bool {
@@ -331,8 +343,9 @@ impl Snapshots {
     fn take(&mut self) -> Result<SnapshotReport> {
         self.source.board.snapshots.lock().running = true;
         let started = clock::now();
-        // Read this first: entries that are appended during the snapshot count toward the next one.
+        // Read these first: entries that are appended during the snapshot count toward the next one.
         let appended_bytes = self.appended_bytes();
+        let catalog_changes = self.source.board.catalog_changes();
         self.balance_memory();
 
         let tier = self.files.directory.tier.clone();
@@ -348,6 +361,7 @@ impl Snapshots {
         self.retry_at = outcome.is_err().then(|| clock::now() + started.elapsed().max(SNAPSHOT_RETRY));
         if outcome.is_ok() {
             self.growth.mark_snapshot(appended_bytes);
+            self.covered_catalog_changes = catalog_changes;
             self.reclaim.record_snapshot(started, replaced_bytes);
         }
         self.measure_snapshot_files();

@@ -35,6 +35,8 @@ pub struct PartitionMetrics {
     pub has_failed: bool,
     pub applied_index: u64,
     pub last_timestamp_us: i64,
+    /// See [`Store::catalog_changes`](tollgate_storage::Store::catalog_changes).
+    pub catalog_changes: u64,
     /// Memory use per table. It is refreshed only about once per second, because that traverses the tables.
     pub memory: Vec<TableMemory>,
     /// First and next offset of each stream, by table.
@@ -130,6 +132,7 @@ impl StatusBoard {
         entry.has_failed = partition.has_failed();
         entry.applied_index = partition.applied_index();
         entry.last_timestamp_us = entry.last_timestamp_us.max(partition.last_timestamp_us());
+        entry.catalog_changes = partition.store().catalog_changes();
         entry.expired.clear();
         entry.expired.extend(partition.expired());
 
@@ -170,6 +173,12 @@ impl StatusBoard {
     /// Returns the time of the latest transaction in any partition.
     pub fn last_timestamp_us(&self) -> i64 {
         self.partitions.lock().values().map(|metrics| metrics.last_timestamp_us).max().unwrap_or(0)
+    }
+
+    /// Returns the number of catalog changes that the first partition has applied. All partitions apply the
+    /// same changes.
+    pub(crate) fn catalog_changes(&self) -> u64 {
+        self.partitions.lock().get(&0).map_or(0, |metrics| metrics.catalog_changes)
     }
 
     /// Sums a measure over the tables of all partitions.
