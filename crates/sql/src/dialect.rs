@@ -15,11 +15,12 @@ use crate::{
 use sqlparser::{
     ast::Expr,
     dialect::{Dialect, GenericDialect},
+    keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::{Token, Tokenizer},
 };
 use std::{any::TypeId, cell::Cell};
-use tollgate_schema::lexer::{self, Kind};
+use tollgate_schema::lexer::{self, Kind, Lexer};
 
 /// The approximate parser work between two calls of a hook.
 const STEPS_PER_HOOK: usize = 8;
@@ -130,9 +131,9 @@ impl Dialect for BoundedDialect {
         Some(expr)
     }
 
-    fn is_column_alias(&self, keyword: &sqlparser::keywords::Keyword, parser: &mut Parser<'_>) -> bool {
-        use sqlparser::keywords::Keyword::{CONFLICT, ON};
-        !(*keyword == ON && parser.peek_keyword(CONFLICT)) && GenericDialect.is_column_alias(keyword, parser)
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser<'_>) -> bool {
+        let starts_on_conflict = *keyword == Keyword::ON && parser.peek_keyword(Keyword::CONFLICT);
+        !starts_on_conflict && GenericDialect.is_column_alias(keyword, parser)
     }
 
     fn is_identifier_start(&self, character: char) -> bool {
@@ -164,7 +165,6 @@ impl Dialect for BoundedDialect {
         supports_named_fn_args_with_assignment_operator,
         supports_parens_around_table_factor,
         supports_prewhere,
-        supports_projection_trailing_commas,
         supports_select_format,
         supports_select_wildcard_except,
         supports_select_wildcard_exclude,
@@ -194,6 +194,24 @@ pub(crate) fn parser_token(lexeme: lexer::Token<'_>) -> Result<Token, String> {
             _ => return Err(format!("malformed literal {:.40}", lexeme.text)),
         },
     })
+}
+
+/// Returns whether a word that sqlparser would read as a keyword is a name in this position. `rest` starts
+/// after the word.
+pub(crate) fn is_name(word: Keyword, previous: Option<&Token>, rest: &Lexer<'_>) -> bool {
+    let follows = |keyword| matches!(previous, Some(Token::Word(previous)) if previous.keyword == keyword);
+    let opens_group = || rest.peek().is_some_and(|next| next.is("("));
+    let has_count = || rest.peek().is_some_and(|next| matches!(next.kind, Kind::Number | Kind::Parameter));
+
+    match word {
+        _ if previous == Some(&Token::Period) => true,
+        Keyword::EXISTS | Keyword::TRIM | Keyword::UNNEST => !opens_group(),
+        Keyword::TOP => !opens_group() && !has_count(),
+        // These belong to Hive's `INSERT INTO LOCAL DIRECTORY` and SQLite's `UPDATE OR REPLACE`.
+        Keyword::LOCAL | Keyword::DIRECTORY => follows(Keyword::INTO),
+        Keyword::REPLACE => follows(Keyword::UPDATE),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use crate::{
     Conventions, ErrorKind, PlanBudget, SqlError,
     budget::interruptible,
-    dialect::{BoundedDialect, parser_token, postgres, too_deep},
+    dialect::{BoundedDialect, is_name, parser_token, postgres, too_deep},
     error::Result,
     limits::{
         NAME_BYTES_MAX, NESTING_MAX, PARAMETERS_MAX, POSTGRES_PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX,
@@ -14,6 +14,7 @@ use crate::{
 };
 use sqlparser::{
     ast,
+    keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::{Location, Span, Token, TokenWithSpan, Word},
 };
@@ -211,16 +212,18 @@ fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> 
         }
         is_first = lexeme.is(";");
 
+        let previous = tokens.last().map(|last: &TokenWithSpan| &last.token);
         let token = match conventions {
             Conventions::VoltDb => parser_token(lexeme).map(Some),
-            Conventions::PostgreSql => {
-                postgres::decode(lexeme, &mut lexer, tokens.last().map(|last: &TokenWithSpan| &last.token))
-            }
+            Conventions::PostgreSql => postgres::decode(lexeme, &mut lexer, previous),
         };
-        let Some(token) = token.map_err(|message| SqlError::syntax(message).at(span))? else { continue };
+        let Some(mut token) = token.map_err(|message| SqlError::syntax(message).at(span))? else { continue };
 
-        if let Token::Word(word) = &token {
+        if let Token::Word(word) = &mut token {
             check_name(&word.value, span)?;
+            if is_name(word.keyword, previous, &lexer) {
+                word.keyword = Keyword::NoKeyword;
+            }
         }
         tokens.push(TokenWithSpan { token, span });
     }

@@ -5,7 +5,7 @@ use sqlparser::{
     ast::{Expr, Ident, UnaryOperator},
     keywords::Keyword as K,
     parser::{Parser, ParserError},
-    tokenizer::{Token, TokenWithSpan, Word},
+    tokenizer::{Token, TokenWithSpan},
 };
 use tollgate_schema::lexer::{self, Kind, Lexer};
 
@@ -71,19 +71,7 @@ pub(crate) fn decode<'t>(
     }
 
     lexer.seek(lexeme.end());
-    Ok(Some(match super::parser_token(lexeme)? {
-        Token::Word(word) if is_name(word.keyword, previous, lexer) => {
-            Token::Word(Word { keyword: K::NoKeyword, ..word })
-        }
-        token => token,
-    }))
-}
-
-/// Returns whether a word that sqlparser would read as a keyword is a name in this position.
-fn is_name(word: K, previous: Option<&Token>, rest: &Lexer<'_>) -> bool {
-    let is_count =
-        |next: lexer::Token<'_>| matches!(next.kind, Kind::Number | Kind::Parameter) || next.is("(");
-    previous == Some(&Token::Period) || word == K::TOP && !rest.peek().is_some_and(is_count)
+    super::parser_token(lexeme).map(Some)
 }
 
 fn is_literal(token: &Token) -> bool {

@@ -14,6 +14,7 @@
 mod analytics;
 mod bounds;
 mod generic;
+mod keywords;
 mod masking;
 mod model;
 mod time_ranges;
