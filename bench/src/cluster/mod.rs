@@ -167,8 +167,12 @@ impl Run<'_> {
     fn latency(&mut self, name: &str, node: &Tollgate) -> anyhow::Result<()> {
         machine::settle()?;
         let open = OpenLoop { calls_per_s: LATENCY_RATE, seconds: self.plan.seconds };
-        let result = open_loop::run(&open, &mut || self.stream.next_tap(), &mut history::connections(node)?)?;
-        self.record_latency("10,000 taps/s", name, &result);
+        let mut connections = history::connections(node)?;
+        let (result, disk_ms) =
+            machine::watch_disk(|| open_loop::run(&open, &mut || self.stream.next_tap(), &mut connections))?;
+
+        self.record_latency("10,000 taps/s", name, &result?);
+        self.samples.record("10,000 taps/s", name, &[("Max disk sync ms", disk_ms)]);
         Ok(())
     }
 
