@@ -7,6 +7,7 @@
 use crate::{
     package::{self, Compression},
     steps::{FULL, Steps, Workspace, capture_stdout, cargo, run_checked},
+    tools::probe_succeeds,
 };
 use anyhow::{Context as _, Result, ensure};
 use std::{
@@ -23,7 +24,18 @@ const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payme
 /// Commands that run repeatedly during `ANALYSES_DEMO`, so that their code appears in the profile. The
 /// compiler optimizes code that is missing from the profile for size instead of speed.
 const ANALYSES: [&str; 2] = ["rules backtest demo-packs/shop", "rules report shop"];
-const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
+const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 25";
+
+/// The pgbench options and script that take turns with `ANALYSES`, because no demo uses the PostgreSQL port.
+const PGBENCH_OPTIONS: &str = "--host=127.0.0.1 --no-vacuum --protocol=prepared --client=8 --time=2";
+const PGBENCH_SCRIPT: &str = r"
+\set id random(1, 1000000000000000)
+\set account random(1, 5000)
+\set merchant random(1, 50)
+\set cents random(100, 50000)
+CALL ShopCheckout(:id, :account, :account, :account, :merchant, :cents, 'US', 'US');
+SELECT count(*), max(cents) FROM shop_checkouts WHERE account_id = :account;
+";
 
 /// `bench` commands that add large policies and sums over sliding windows to the profile, because the demos
 /// exercise neither.
@@ -34,6 +46,7 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
         // A missing tool must fail the release before the two long builds.
         let merger = profile_merger()?;
         package::wheel::install_tools(workspace)?;
+        ensure!(probe_succeeds(&["pgbench", "--version"]), "pgbench is missing; run `cargo xtask tools`");
 
         let directory = workspace.target.join("guided");
         let output = workspace.target.join("packages");
@@ -106,26 +119,40 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         fs::remove_dir_all(data)?;
     }
 
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let mut node = demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?;
+    let [http_port, postgres_port] = free_ports()?;
+    let script = directory.join("training.pgbench");
+    fs::write(&script, PGBENCH_SCRIPT)?;
+    let mut pgbench = Command::new("pgbench");
+    pgbench.args(PGBENCH_OPTIONS.split(' ')).arg(format!("--port={postgres_port}")).arg("--file").arg(script);
+
+    let mut clients = vec![pgbench];
+    clients.extend(ANALYSES.map(|analysis| tollgate(&format!("{analysis} --url 127.0.0.1:{http_port}"))));
+
+    let arguments = format!("{ANALYSES_DEMO} --postgres-port {postgres_port}");
+    let mut node = demo(&arguments, http_port).arg(data).spawn()?;
     let mut completed = 0;
     while node.try_wait()?.is_none() {
-        let analysis = format!("{} --url {address}", ANALYSES[completed % ANALYSES.len()]);
+        let next = completed % clients.len();
         // The command fails while the node is starting or stopping.
-        if tollgate(&analysis).output()?.status.success() {
+        if clients[next].output()?.status.success() {
             completed += 1;
         } else {
             std::thread::park_timeout(Duration::from_millis(200));
         }
     }
 
-    ensure!(
-        node.wait()?.success() && completed >= ANALYSES.len(),
-        "the demo failed or did not complete {ANALYSES:?}"
-    );
+    ensure!(node.wait()?.success(), "the demo failed");
+    ensure!(completed >= clients.len(), "the demo ended before {:?} succeeded", clients[completed]);
 
-    println!("ran {completed} backtests and reports");
+    println!("ran pgbench, backtests and reports {completed} times");
     Ok(fs::remove_dir_all(data)?)
+}
+
+/// Returns two different ports that are not in use.
+fn free_ports() -> Result<[u16; 2]> {
+    let first = TcpListener::bind("127.0.0.1:0")?;
+    let second = TcpListener::bind("127.0.0.1:0")?;
+    Ok([first.local_addr()?.port(), second.local_addr()?.port()])
 }
 
 /// Returns the path of the toolchain's `llvm-profdata`. Other LLVM versions cannot read its raw profiles.
