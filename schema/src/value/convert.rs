@@ -38,7 +38,7 @@ pub enum ConvertError {
 /// - Integers convert to any numeric type, and to TIMESTAMP as microseconds.
 /// - Other numbers convert to integers only if they have no fractional part.
 /// - Strings are parsed, and never rounded to a DECIMAL. VARBINARY expects hexadecimal digits.
-/// - A FLOAT is approximate, and converts to the nearest DECIMAL.
+/// - A FLOAT is approximate, and is [rounded](Decimal::from_f64) to a DECIMAL.
 /// - The numbers 0 and 1 convert to BOOLEAN, and 16 bytes convert to UUID.
 ///
 /// # Errors

@@ -68,7 +68,10 @@ impl Decimal {
         (self.0 / DECIMAL_ONE) as f64 + (self.0 % DECIMAL_ONE) as f64 / DECIMAL_ONE as f64
     }
 
-    /// Converts a float, rounding half away from zero to 12 decimal places, as VoltDB does.
+    /// Converts a float, rounding half away from zero to 12 decimal places.
+    ///
+    /// It starts from the shortest decimal that identifies the float. The exact binary value of 20000.01
+    /// would give 20000.009999999998, which is below a threshold of the same amount.
     ///
     /// # Errors
     ///
@@ -77,7 +80,7 @@ impl Decimal {
         if !number.is_finite() {
             return Err(DecimalError::Malformed);
         }
-        Decimal::parse_rounded(&format!("{number:.14}"), DECIMAL_SCALE)
+        Decimal::parse_rounded(&number.to_string(), DECIMAL_SCALE)
     }
 
     /// Parses `[+|-]digits[.digits]`, rounding half away from zero to `places` decimal places, at most 12.
@@ -171,6 +174,19 @@ mod tests {
         for text in ["1.14", "-1.36", "19.99", "0.000000000001", "123456.78"] {
             assert_eq!(Ok(text.parse::<Decimal>().unwrap().to_f64()), text.parse(), "{text}");
         }
+    }
+
+    #[test]
+    fn floats_convert_without_binary_noise() {
+        for text in
+            ["20000.01", "-1234567.89", "99999999999.9999", "0.000000000001", "100000000000000000000000"]
+        {
+            assert_eq!(Decimal::from_f64(text.parse().unwrap()), text.parse(), "{text}");
+        }
+
+        assert_eq!(Decimal::from_f64(2.0 / 3.0), "0.666666666667".parse());
+        assert_eq!(Decimal::from_f64(f64::MIN_POSITIVE), Ok(Decimal::ZERO));
+        assert_eq!(Decimal::from_f64(f64::MAX), Err(DecimalError::OutOfRange));
     }
 
     #[test]
