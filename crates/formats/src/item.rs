@@ -181,8 +181,8 @@ fn narrow_decimal(bytes: &[u8], scale: i64) -> Option<Decimal> {
 }
 
 /// Returns the decimal digits that a producer encoded as a float. A 32-bit float has gained digits in its
-/// conversion to `f64`, so 19.99 would otherwise be rejected as 19.989999771118164.
-fn decimal_text(number: f64) -> String {
+/// conversion to `f64`, so 19.99 would otherwise become 19.989999771118164.
+pub fn decimal_text(number: f64) -> String {
     let text = number.to_string();
     let single = number as f32;
     let is_widened = f64::from(single) == number && text.parse::<Decimal>() == Err(DecimalError::Inexact);

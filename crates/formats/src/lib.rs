@@ -40,5 +40,6 @@ pub use decoder::{Decoder, Member};
 pub use encoder::Encoder;
 pub use error::{DecodeError, FormatError, InvalidSchema};
 pub use framed::{WriterSchema, split_header};
+pub use item::decimal_text;
 pub use options::{Format, Options};
 pub use selection::{DeclaredFields, SchemaFields};

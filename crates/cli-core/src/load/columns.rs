@@ -3,11 +3,12 @@
 use anyhow::{Result, anyhow, bail, ensure};
 use csv::StringRecord;
 use tollgate_client::catalog::{DeclaredField, DeclaredTable};
-use tollgate_formats::csv::first_record;
+use tollgate_formats::{csv::first_record, decimal_text};
+use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{
     suggest::did_you_mean,
     types::Type,
-    value::{Value, convert, timestamp::parse_any_year},
+    value::{Value, convert, decimal::DECIMAL_SCALE, round_to_decimal, timestamp::parse_any_year},
 };
 use tollgate_sql::{SqlType, postgres};
 
@@ -127,24 +128,49 @@ impl ColumnMap {
                 {
                     parse_field(declared, "")
                 }
-                "" | "\\N" => Ok(Value::Null),
+                "" | CSV_NULL => Ok(Value::Null),
                 text => parse_field(declared, text),
             },
         };
 
-        self.columns.iter().map(value).collect()
+        self.loadable(self.columns.iter().map(value))
     }
 
     /// Converts a typed row into values in table order.
     pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>> {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
-            Origin::Field(field) if let Value::Varchar(text) = &row[*field] => parse_field(declared, text),
-            Origin::Field(field) => convert(&row[*field], declared.declared_type)
-                .map_err(|error| anyhow!("{}: {error}", declared.name)),
+            Origin::Field(field) => convert_field(declared, &row[*field]),
         };
-        self.columns.iter().map(value).collect()
+        self.loadable(self.columns.iter().map(value))
     }
+
+    /// Collects the values of a row, and rejects any that the server would store as NULL.
+    fn loadable(&self, values: impl Iterator<Item = Result<Value>>) -> Result<Vec<Value>> {
+        let values = values.collect::<Result<Vec<_>>>()?;
+        for ((declared, _), value) in self.columns.iter().zip(&values) {
+            ensure!(
+                !matches!(value, Value::Varchar(text) if text == CSV_NULL),
+                "{}: cannot load the string {CSV_NULL}, which means NULL in the VoltDB protocol; insert this \
+                 row with SQL",
+                declared.name
+            );
+        }
+
+        Ok(values)
+    }
+}
+
+/// Converts a typed value to the type of its column.
+fn convert_field(declared: &DeclaredField, value: &Value) -> Result<Value> {
+    let converted = match (value, declared.declared_type) {
+        (Value::Varchar(text), _) => return parse_field(declared, text),
+        (Value::Float(number), Type::Decimal) => {
+            round_to_decimal(&Value::Varchar(decimal_text(*number)), DECIMAL_SCALE)
+        }
+        (_, column_type) => convert(value, column_type),
+    };
+    converted.map_err(|error| anyhow!("{}: {error}", declared.name))
 }
 
 /// Parses text, including the values that `tollgate sql` exports but VoltDB's formats lack.
@@ -261,6 +287,27 @@ mod tests {
         ] {
             assert_eq!(detect_separator(line.as_bytes(), &stations().columns), separator, "{line}");
         }
+    }
+
+    #[test]
+    fn typed_null_marker_is_rejected_instead_of_becoming_null() {
+        let (map, _) = map(&["name", "station_id"], Header::Yes).unwrap();
+        for marker in [Value::from(CSV_NULL), Value::Varbinary(CSV_NULL.into())] {
+            let error = map.convert(&[marker, Value::BigInt(1)]).unwrap_err().to_string();
+            assert!(error.starts_with("NAME: cannot load the string \\N"), "{error}");
+        }
+    }
+
+    #[test]
+    fn floats_become_the_decimals_that_they_were_written_as() {
+        let amount = DeclaredField { declared_type: Type::Decimal, ..stations().columns.remove(0) };
+        let cases = [(20_000.01, "20000.01"), (19.99_f32.into(), "19.99"), (1.0 / 3.0, "0.333333333333")];
+        for (number, expected) in cases {
+            let converted = convert_field(&amount, &Value::Float(number)).unwrap();
+            assert_eq!(converted, Value::Decimal(expected.parse().unwrap()));
+        }
+
+        assert!(convert_field(&amount, &Value::Float(f64::NAN)).is_err());
     }
 
     #[test]
