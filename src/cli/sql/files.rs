@@ -3,8 +3,8 @@
 use super::super::output::{OutputError, cell_text, counted, grouped, print_line, sanitized, text_type};
 use anyhow::{Context, Result};
 use std::{
-    fs::File,
-    io::{self, BufWriter, IsTerminal, Write},
+    fs,
+    io::{self, IsTerminal, Write},
     path::Path,
 };
 use tollgate_client::ResultTable;
@@ -44,7 +44,7 @@ fn csv(table: &ResultTable, put_text: fn(&str, &mut Vec<u8>)) -> Vec<u8> {
     out
 }
 
-fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
+fn parquet(table: &ResultTable) -> Result<Vec<u8>> {
     let mut result = ResultSet { columns: Vec::new(), rows: vec![Vec::new(); table.rows.len()] };
     for (position, (name, type_code)) in table.columns.iter().enumerate() {
         let wire_type = code::to_type(*type_code)
@@ -60,8 +60,7 @@ fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
         }
     }
 
-    write_result_set(ColumnarFormat::Parquet, &result, out)?;
-    Ok(())
+    Ok(write_result_set(ColumnarFormat::Parquet, &result, Vec::new())?)
 }
 
 /// Prints a result as CSV for a spreadsheet. Control characters are escaped only if standard output is a
@@ -81,23 +80,18 @@ pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
 }
 
 pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
-    let write = || -> Result<()> {
-        let mut file = BufWriter::new(File::create(path)?);
-        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
-            parquet(table, &mut file)?;
-        } else {
-            file.write_all(&csv(table, put_csv_text))?;
-            if has_formulas(table) {
-                eprintln!(
-                    "warning: a spreadsheet would evaluate text in this file as a formula; use --csv to \
-                     escape it"
-                );
-            }
-        }
-        Ok(file.flush()?)
-    };
+    let failure = || format!("{} could not be written", path.display());
+    let is_parquet = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet"));
 
-    write().with_context(|| format!("{} could not be written", path.display()))?;
+    // Encode first, so that a result that cannot be encoded leaves an existing file intact.
+    let bytes = if is_parquet { parquet(table).with_context(failure)? } else { csv(table, put_csv_text) };
+    fs::write(path, bytes).with_context(failure)?;
+
+    if !is_parquet && has_formulas(table) {
+        eprintln!(
+            "warning: a spreadsheet would evaluate text in this file as a formula; use --csv to escape it"
+        );
+    }
 
     let rows = counted(grouped(table.rows.len() as u64), "row");
     eprintln!("{rows} written to {}", sanitized(&path.display().to_string()));
@@ -107,6 +101,18 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn encoding_error_leaves_an_existing_file_intact() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("result.parquet");
+        fs::write(&path, "previous").unwrap();
+
+        let columns = vec![("unsupported".to_string(), code::NULL)];
+        let table = ResultTable { columns, rows: Vec::new(), text_types: Default::default() };
+        assert!(write(&table, &path).is_err());
+        assert_eq!(fs::read_to_string(&path).unwrap(), "previous");
+    }
 
     #[test]
     fn formulas_are_escaped_only_for_spreadsheets() {
