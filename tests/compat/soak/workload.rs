@@ -91,7 +91,8 @@ impl Workload {
     }
 
     pub(super) fn query<T: DeserializeOwned>(&self, sql: &str) -> Vec<T> {
-        rows(self.post("/api/v1/sql", &json!({ "sql": sql })))
+        // On a busy machine, an unoptimized server can exceed the default timeout to scan all decisions.
+        rows(self.post("/api/v1/sql", &json!({ "sql": sql, "timeout_ms": wait::TIMEOUT.as_millis() })))
     }
 
     pub(super) fn deploy(&self, ttl_us: i64) {
