@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-/// The time after which a program is considered stuck. It must fail its test instead of blocking the suite.
-const RUN_TIME_MAX: Duration = Duration::from_mins(20);
-
-/// Runs a program to its end, or kills it after [`RUN_TIME_MAX`].
+/// Runs a program to its end. A stuck one is killed, so that it fails its test instead of blocking the suite.
 fn output_of(command: &mut Command) -> Output {
+    // The longest nightly Spark job takes over 15 minutes on two cores.
+    let time_limit = Duration::from_mins(super::scale(20, 60));
+
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let child = child.unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let process_id = child.id();
@@ -20,11 +20,11 @@ fn output_of(command: &mut Command) -> Output {
     thread::spawn(move || sender.send(child.wait_with_output().unwrap()));
 
     // Processes that the program has started can keep its output open after it is killed.
-    let output = receiver.recv_timeout(RUN_TIME_MAX).or_else(|_| {
+    let output = receiver.recv_timeout(time_limit).or_else(|_| {
         signal(process_id, libc::SIGKILL);
         receiver.recv_timeout(Duration::from_secs(5))
     });
-    output.unwrap_or_else(|_| panic!("{command:?} did not finish within {RUN_TIME_MAX:?}"))
+    output.unwrap_or_else(|_| panic!("{command:?} did not finish within {time_limit:?}"))
 }
 
 /// Runs a program and returns its standard output. Panics with its full output if it fails.
