@@ -113,6 +113,7 @@ pub fn request(
 enum Outcome {
     /// Status 200 or 202. The body is still unread.
     Accepted(Response),
+    /// Any other status.
     Rejected(HttpResponse),
 }
 
