@@ -12,12 +12,20 @@ use tollgate_formats::{
     columnar::{ColumnarFormat, write_result_set},
     result_text::{is_formula, put_csv_text, put_spreadsheet_text},
 };
+use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{codec::code, value::Value};
 use tollgate_sql::{Column, Datum, ResultSet, postgres};
 
 fn has_formulas(table: &ResultTable) -> bool {
     table.columns.iter().any(|(name, _)| is_formula(name))
         || table.rows.iter().flatten().any(|value| matches!(value, Value::Varchar(text) if is_formula(text)))
+}
+
+/// Returns the name of the first column with a string that `tollgate load` reads from CSV as NULL.
+fn column_with_null_marker(table: &ResultTable) -> Option<&str> {
+    let is_marker = |value: &Value| matches!(value, Value::Varchar(text) if text == CSV_NULL);
+    let position = table.rows.iter().find_map(|row| row.iter().position(is_marker))?;
+    Some(&table.columns[position].0)
 }
 
 fn csv(table: &ResultTable, put_text: fn(&str, &mut Vec<u8>)) -> Vec<u8> {
@@ -31,7 +39,7 @@ fn csv(table: &ResultTable, put_text: fn(&str, &mut Vec<u8>)) -> Vec<u8> {
 
             match value {
                 // Readers skip empty lines.
-                Value::Null if row.len() == 1 => out.extend_from_slice(b"\\N"),
+                Value::Null if row.len() == 1 => out.extend_from_slice(CSV_NULL.as_bytes()),
                 Value::Null => {}
                 Value::Varchar(text) => put_text(text, &mut out),
                 _ => put_csv_text(&cell_text(value, *type_code), &mut out),
@@ -93,6 +101,14 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
         );
     }
 
+    if !is_parquet && let Some(column) = column_with_null_marker(table) {
+        eprintln!(
+            "warning: column {} contains the string {CSV_NULL}, which tollgate load reads as NULL; use COPY \
+             to transfer these rows",
+            sanitized(column)
+        );
+    }
+
     let rows = counted(grouped(table.rows.len() as u64), "row");
     eprintln!("{rows} written to {}", sanitized(&path.display().to_string()));
     Ok(())
@@ -112,6 +128,17 @@ mod tests {
         let table = ResultTable { columns, rows: Vec::new(), text_types: Default::default() };
         assert!(write(&table, &path).is_err());
         assert_eq!(fs::read_to_string(&path).unwrap(), "previous");
+    }
+
+    #[test]
+    fn string_that_would_load_as_null_is_detected() {
+        let columns = ["name", "note"].map(|name| (name.to_string(), code::STRING)).to_vec();
+        let rows = vec![vec![Value::Null, Value::from("\\Note")]];
+        let mut table = ResultTable { columns, rows, text_types: Default::default() };
+        assert_eq!(column_with_null_marker(&table), None);
+
+        table.rows.push(vec![Value::from("a"), Value::from(CSV_NULL)]);
+        assert_eq!(column_with_null_marker(&table), Some("note"));
     }
 
     #[test]

@@ -152,7 +152,7 @@ impl ColumnMap {
             ensure!(
                 !matches!(value, Value::Varchar(text) if text == CSV_NULL),
                 "{}: cannot load the string {CSV_NULL}, which means NULL in the VoltDB protocol; insert this \
-                 row with SQL",
+                 row with SQL, because the rejects file would also load it as NULL",
                 declared.name
             );
         }
