@@ -93,6 +93,9 @@ impl AtLeastOnce {
         let config = target::gapless_config(&self.export, (2 * WINDOW_ROWS) * self.partition_exports.len());
         let producer = target::producer(&config)?;
         self.topics.prepare(&self.export, &self.caller, &producer, &mut self.partition_exports, None)?;
+        for partition_export in &self.partition_exports {
+            partition_export.stats.mark_running();
+        }
 
         let outcome = self.send_loop(&producer, stop);
         if outcome.is_ok() {

@@ -3,22 +3,32 @@
 
 use crate::{
     error::ExportError,
-    target::{DeliveryContext, PROGRESS_TOPIC, REQUEST_TIMEOUT},
+    target::{DeliveryContext, PROGRESS_TOPIC, REQUEST_TIMEOUT, TRANSACTION_TIMEOUT},
 };
 use rdkafka::{
     ClientConfig, Message, Offset, TopicPartitionList,
     config::FromClientConfigAndContext,
     consumer::{BaseConsumer, Consumer, ConsumerContext},
-    error::KafkaError,
+    error::{KafkaError, RDKafkaErrorCode},
 };
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 use tollgate_sys::{clock, stop::StopSignal};
 
 impl ConsumerContext for DeliveryContext {}
 
 /// Consumer poll timeout.
 const POLL: Duration = Duration::from_millis(100);
+/// Time without progress after which a read fails. It allows for the broker's check for expired transactions,
+/// which runs every 10 seconds by default.
+const STALL_TIMEOUT: Duration = TRANSACTION_TIMEOUT.saturating_add(Duration::from_secs(15));
+
+/// Number of offsets at the end of the topic that the first search covers.
+const FIRST_SEARCH_OFFSETS: i64 = 10_000;
+/// Factor by which each further search widens.
+const SEARCH_GROWTH: i64 = 16;
+
+type CheckpointConsumer = BaseConsumer<DeliveryContext>;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Checkpoint {
@@ -30,7 +40,7 @@ pub(crate) fn encode(next_offset: u64) -> String {
     serde_json::to_string(&Checkpoint { next_offset }).expect("a checkpoint always serializes")
 }
 
-fn consumer(config: &ClientConfig, isolation: &str) -> Result<BaseConsumer<DeliveryContext>, ExportError> {
+fn consumer(config: &ClientConfig, isolation: &str) -> Result<CheckpointConsumer, ExportError> {
     let mut config = config.clone();
     config.set("isolation.level", isolation);
 
@@ -41,49 +51,97 @@ fn consumer(config: &ClientConfig, isolation: &str) -> Result<BaseConsumer<Deliv
         .map_err(ExportError::kafka("creating a consumer"))
 }
 
-fn end_offset(consumer: &BaseConsumer<DeliveryContext>) -> Result<i64, ExportError> {
-    let operation = "fetching the end offset of the checkpoint topic";
-    let (_, high) = consumer
+/// Returns the offsets that the consumer's isolation level can read.
+fn readable_offsets(consumer: &CheckpointConsumer) -> Result<Range<i64>, ExportError> {
+    let (low, high) = consumer
         .fetch_watermarks(PROGRESS_TOPIC, 0, REQUEST_TIMEOUT)
-        .map_err(ExportError::kafka(operation))?;
-    Ok(high)
+        .map_err(ExportError::kafka("fetching the end offset of the checkpoint topic"))?;
+    Ok(low..high)
 }
 
 /// Reads the latest checkpoint for `key`. Returns `Some(None)` if there is none, and `None` if the export is
 /// stopped first.
 ///
-/// Other exporters share the topic, and their open transactions hide later records from a `read_committed`
-/// consumer. This function therefore first waits for those transactions to commit or abort.
+/// Compaction keeps the marker of every transaction for at least a day by default, so the topic can have
+/// millions of records. The search therefore starts near the end, and widens until it finds the key.
 pub(crate) fn read(
     config: &ClientConfig,
     key: &str,
     stop: &StopSignal,
 ) -> Result<Option<Option<u64>>, ExportError> {
-    let written = end_offset(&consumer(config, "read_uncommitted")?)?;
-    let consumer = consumer(config, "read_committed")?;
-    while end_offset(&consumer)? < written {
-        if stop.wait_until(clock::now() + POLL) {
-            return Ok(None);
-        }
+    let written = readable_offsets(&consumer(config, "read_uncommitted")?)?;
+    let mut reader = consumer(config, "read_committed")?;
+    if !wait_for_transactions(&reader, written.end, stop)? {
+        return Ok(None);
     }
 
+    let mut length = FIRST_SEARCH_OFFSETS;
+    loop {
+        let start = written.start.max(written.end - length);
+        let found = search(&reader, key, start..written.end, stop)?;
+        if found != Some(None) || start == written.start {
+            return Ok(found);
+        }
+
+        length = length.saturating_mul(SEARCH_GROWTH);
+        reader = consumer(config, "read_committed")?;
+    }
+}
+
+/// Waits until the transactions that started before `end` have committed or aborted, because an open
+/// transaction of any exporter hides all later records. Returns `false` if the export is stopped first.
+fn wait_for_transactions(
+    reader: &CheckpointConsumer,
+    end: i64,
+    stop: &StopSignal,
+) -> Result<bool, ExportError> {
+    let deadline = clock::now() + STALL_TIMEOUT;
+    loop {
+        let last_stable = readable_offsets(reader)?.end;
+        if last_stable >= end {
+            return Ok(true);
+        }
+
+        if clock::now() >= deadline {
+            return Err(ExportError::HangingTransaction { offset: last_stable });
+        }
+        if stop.wait_until(clock::now() + POLL) {
+            return Ok(false);
+        }
+    }
+}
+
+/// Returns the latest checkpoint for `key` within `offsets`, in the same form as [`read`].
+fn search(
+    reader: &CheckpointConsumer,
+    key: &str,
+    offsets: Range<i64>,
+    stop: &StopSignal,
+) -> Result<Option<Option<u64>>, ExportError> {
+    let failed = ExportError::kafka("reading the checkpoint topic");
     let mut assignment = TopicPartitionList::new();
-    let added = assignment.add_partition_offset(PROGRESS_TOPIC, 0, Offset::Beginning);
-    added
-        .and_then(|()| consumer.assign(&assignment))
-        .map_err(ExportError::kafka("reading the checkpoint topic"))?;
+    assignment.add_partition_offset(PROGRESS_TOPIC, 0, Offset::Offset(offsets.start)).map_err(&failed)?;
+    reader.assign(&assignment).map_err(&failed)?;
 
     let mut found = None;
+    let mut position = reader.position().map_err(&failed)?;
+    let mut deadline = clock::now() + STALL_TIMEOUT;
     while !stop.is_stopped() {
-        match consumer.poll(POLL) {
-            None => {}
-            Some(Err(KafkaError::PartitionEOF(_))) => return Ok(Some(found)),
-            Some(Err(error)) => {
-                return Err(ExportError::Kafka { operation: "reading the checkpoint topic", error });
+        match reader.poll(POLL) {
+            // Transaction markers advance the position without producing a message.
+            None => {
+                let previous = std::mem::replace(&mut position, reader.position().map_err(&failed)?);
+                if position != previous {
+                    deadline = clock::now() + STALL_TIMEOUT;
+                } else if clock::now() >= deadline {
+                    return Err(failed(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)));
+                }
             }
+            Some(Err(KafkaError::PartitionEOF(_))) => return Ok(Some(found)),
+            Some(Err(error)) => return Err(failed(error)),
             // The end of the topic is reported only when a fetch returns nothing, which may never happen
             // while other exporters write checkpoints.
-            Some(Ok(message)) if message.offset() >= written => return Ok(Some(found)),
+            Some(Ok(message)) if message.offset() >= offsets.end => return Ok(Some(found)),
             Some(Ok(message)) if message.key() == Some(key.as_bytes()) => {
                 let checkpoint = serde_json::from_slice::<Checkpoint>(message.payload().unwrap_or_default());
                 found =

@@ -1,6 +1,6 @@
 //! Errors that stop an export temporarily or permanently.
 
-use crate::{calls::CallError, retry::ResumeError};
+use crate::{calls::CallError, retry::ResumeError, target::PROGRESS_TOPIC};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -23,6 +23,11 @@ pub(crate) enum ExportError {
     Schemas(String),
     #[error("invalid checkpoint in the target cluster: {0}")]
     Checkpoint(String),
+    #[error(
+        "cannot read the checkpoint, because the transaction at offset {offset} of topic {PROGRESS_TOPIC} \
+         has not ended; if this persists, abort it with kafka-transactions.sh"
+    )]
+    HangingTransaction { offset: i64 },
 }
 
 impl ExportError {

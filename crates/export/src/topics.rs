@@ -66,7 +66,6 @@ impl Topics {
             let (_, count) = found.expect("every topic was looked up");
             partition_export.target_partition = i32::from(partition_export.stats.partition) % count;
             partition_export.register_schemas(caller)?;
-            partition_export.stats.mark_running();
         }
 
         self.all_exist = true;

@@ -15,6 +15,7 @@ use crate::support::{
 };
 use load::Load;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+use rdkafka::producer::Producer as _;
 use reader::{ExportedRow, read_committed, read_topic};
 use serde_json::Value as Json;
 use std::{
@@ -24,6 +25,7 @@ use std::{
 use tollgate_schema::value::Value;
 
 const PARTITIONS: u16 = 3;
+const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
 const CARDS: i32 = 60;
 /// The number of crash iterations, which cycle through three failure patterns.
 const ROUNDS: u64 = 6;
@@ -323,8 +325,6 @@ fn rejected_rows_do_not_block_exactly_once_export() {
 #[test]
 #[ignore = "run by `cargo xtask nightly`"]
 fn exactly_once_starts_while_other_exporters_write_checkpoints() {
-    const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
-
     let broker = KafkaBroker::start();
     broker.create_topic(PROGRESS_TOPIC, 1, &[]);
     let other_exporter = Source::connect(broker.address, &[]);
@@ -342,6 +342,60 @@ fn exactly_once_starts_while_other_exporters_write_checkpoints() {
 
     drop(stop);
     writer.join().unwrap();
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn exactly_once_resumes_from_recent_and_old_checkpoints() {
+    let broker = KafkaBroker::start();
+    let other_exporter = Source::connect(broker.address, &[]);
+    let mut server = start(&broker, "exactly_once");
+
+    let mut rows = 0;
+    let mut export_one_row_per_card = |server: &Server| {
+        let mut connection = server.connect();
+        for card in 1..=CARDS {
+            line::succeed(&mut connection, "RechargeCard", &[card, 100, 1].map(Value::Integer));
+            rows += 1;
+        }
+        wait_until_caught_up(server, rows);
+    };
+
+    // The search for the checkpoints covers the whole topic, then only its end, and then a wider part.
+    export_one_row_per_card(&server);
+    for later_records in [90_000, 0, 90_000] {
+        server.kill();
+        other_exporter.produce(PROGRESS_TOPIC, 0, vec![r#"{"next_offset":7}"#; later_records]);
+        server.restart();
+        export_one_row_per_card(&server);
+    }
+
+    check_committed(&server, &broker);
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn hanging_transaction_is_reported_until_it_is_aborted() {
+    let broker = KafkaBroker::start();
+    broker.create_topic(PROGRESS_TOPIC, 1, &[]);
+    let properties = [("transactional.id", "hanging"), ("transaction.timeout.ms", "900000")];
+    let other_exporter = Source::connect(broker.address, &properties);
+    other_exporter.0.init_transactions(wait::TIMEOUT).unwrap();
+    other_exporter.0.begin_transaction().unwrap();
+    other_exporter.produce(PROGRESS_TOPIC, 0, [r#"{"next_offset":7}"#]);
+
+    let server = start(&broker, "exactly_once");
+    line::succeed(&mut server.connect(), "RechargeCard", &[1, 100, 1].map(Value::Integer));
+
+    let reported = wait::until_true(|| {
+        let lanes = lanes(&server);
+        assert!(lanes.iter().all(|lane| lane["state"] != "running"), "{lanes:#?}");
+        lanes.iter().all(|lane| lane["last_error"].to_string().contains("the transaction at offset 0"))
+    });
+    assert!(reported.is_some(), "{:#?}", lanes(&server));
+
+    other_exporter.0.abort_transaction(wait::TIMEOUT).unwrap();
+    wait_until_caught_up(&server, 1);
 }
 
 #[test]
@@ -367,8 +421,7 @@ fn fenced_exporter_stops() {
     config.set("transactional.id", format!("tollgate-{cluster}-test-{STREAM}-1"));
 
     let other_producer: rdkafka::producer::BaseProducer = config.create().expect("cannot create a producer");
-    rdkafka::producer::Producer::init_transactions(&other_producer, wait::TIMEOUT)
-        .expect("cannot initialize transactions");
+    other_producer.init_transactions(wait::TIMEOUT).expect("cannot initialize transactions");
     for card in 1..=CARDS {
         recharge(card);
     }
