@@ -79,11 +79,15 @@ pub(crate) fn read(
     loop {
         let start = written.start.max(written.end - length);
         let found = search(&reader, key, start..written.end, stop)?;
+
+        // Only a search that finished without a checkpoint is widened.
         if found != Some(None) || start == written.start {
             return Ok(found);
         }
 
         length = length.saturating_mul(SEARCH_GROWTH);
+
+        // A new consumer cannot have messages or an end-of-topic event left over from the last search.
         reader = consumer(config, "read_committed")?;
     }
 }
