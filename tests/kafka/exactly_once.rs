@@ -87,6 +87,7 @@ impl ReplySink for Replies {
 struct Harness {
     engine: Engine,
     registry: Arc<Registry>,
+    ring: Ring,
     log: ManualLog,
     log_budget: u64,
     now_us: i64,
@@ -98,6 +99,7 @@ impl Harness {
         Harness {
             engine: engine::leading(&registry, PARTITIONS),
             registry,
+            ring: Ring::new(PARTITIONS),
             log: ManualLog::default(),
             log_budget: u64::MAX,
             now_us: 1,
@@ -130,7 +132,7 @@ impl Harness {
         let sink = replies.clone();
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None };
-        self.engine.submit(Submission::new(batch, &self.registry, &Ring::new(PARTITIONS), false));
+        self.engine.submit(Submission::new(batch, &self.registry, &self.ring, false));
 
         let mut job = self.engine.new_job().with_log_budget(Arc::new(self.log_budget.into()));
         while self.engine.assign(&mut job, true) {
