@@ -161,6 +161,28 @@ fn search(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rdkafka::{
+        mocking::MockCluster,
+        types::{RDKafkaApiKey, RDKafkaRespErr},
+    };
+
+    #[test]
+    #[ignore = "waits for the stall timeout"]
+    fn read_fails_if_fetching_makes_no_progress() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic(PROGRESS_TOPIC, 1, 1).unwrap();
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", cluster.bootstrap_servers());
+
+        // librdkafka retries this error without reporting it.
+        let errors = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 10_000];
+        cluster.request_errors(RDKafkaApiKey::Fetch, &errors);
+        let error = read(&config, "key", &StopSignal::default()).unwrap_err().to_string();
+        assert!(error.starts_with("reading the checkpoint topic") && error.contains("Timed out"), "{error}");
+
+        cluster.clear_request_errors(RDKafkaApiKey::Fetch);
+        assert_eq!(read(&config, "key", &StopSignal::default()).unwrap(), Some(None));
+    }
 
     #[test]
     fn checkpoint_round_trips_as_json() {
