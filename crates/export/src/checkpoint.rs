@@ -161,8 +161,10 @@ fn search(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::target;
     use rdkafka::{
         mocking::MockCluster,
+        producer::{BaseRecord, Producer as _},
         types::{RDKafkaApiKey, RDKafkaRespErr},
     };
 
@@ -174,6 +176,11 @@ mod tests {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", cluster.bootstrap_servers());
 
+        let producer = target::producer(&config).unwrap();
+        let checkpoint = encode(7);
+        producer.send(BaseRecord::with_opaque_to(PROGRESS_TOPIC, 0).key("key").payload(&checkpoint)).unwrap();
+        producer.flush(STALL_TIMEOUT).unwrap();
+
         // librdkafka retries this error without reporting it.
         let errors = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 10_000];
         cluster.request_errors(RDKafkaApiKey::Fetch, &errors);
@@ -181,7 +188,7 @@ mod tests {
         assert!(error.starts_with("reading the checkpoint topic") && error.contains("Timed out"), "{error}");
 
         cluster.clear_request_errors(RDKafkaApiKey::Fetch);
-        assert_eq!(read(&config, "key", &StopSignal::default()).unwrap(), Some(None));
+        assert_eq!(read(&config, "key", &StopSignal::default()).unwrap(), Some(Some(7)));
     }
 
     #[test]
