@@ -130,6 +130,7 @@ cargo() {
 }
 
 #[test]
+#[ignore = "learns rules and trains a model"]
 fn own_data_guide_prints_the_documented_output() {
     run_page_with_examples("docs/guides/own-data.md", "");
 }

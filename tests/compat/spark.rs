@@ -31,6 +31,7 @@ fn replay(checks: &str) {
 }
 
 #[test]
+#[ignore = "starts a Spark cluster"]
 fn backtest_and_training_set_equal_one_process() {
     replay("short");
 }

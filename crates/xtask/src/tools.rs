@@ -113,10 +113,6 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
     steps.step("PostgreSQL's JDBC driver", |workspace, _| {
         tools_kafka::install_jars(workspace, "tests/postgres/java", "postgres-java", None)
     });
-    steps.step("PySpark and Delta Lake", |workspace, _| {
-        install_python(workspace, "spark", &SPARK)?;
-        tools_kafka::install_jars(workspace, "tests/spark", "spark-jars", None)
-    });
     steps.step("Chromium's driver and axe", |workspace, _| {
         tools_kafka::install_javascript(workspace, "tests/console", "console")
     });
@@ -127,6 +123,13 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
     steps.step("CEL's conformance tests", |workspace, _| install_conformance_tests(workspace));
     tools_kafka::install(steps, tier);
     tools_packages::install(steps, tier);
+
+    if tier == Tier::Nightly {
+        steps.step("PySpark and Delta Lake", |workspace, _| {
+            install_python(workspace, "spark", &SPARK)?;
+            tools_kafka::install_jars(workspace, "tests/spark", "spark-jars", None)
+        });
+    }
 
     if tier == Tier::Nightly && std::env::var_os(previous_release::VARIABLE).is_none() {
         steps.step("the previous release", |workspace, _| previous_release::install(workspace));
