@@ -210,6 +210,56 @@ fn point_in_time_restore_between_backups() {
     node.stop();
 }
 
+#[test]
+fn restored_node_does_not_cover_the_time_that_its_restore_undid() {
+    // Without a snapshot, the restored log goes back to the creation of the database.
+    for takes_snapshot in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let back_up = |node: &Node| back_up(node, &path("backup"), 3600, u64::MAX).unwrap().taken_us;
+        let insert = |node: &Node, id| {
+            add_rule(&mut connect(node), id);
+            timestamp_barrier()
+        };
+
+        let old = start(&path("old"));
+        let restore_point_us = insert(&old, 1);
+        if takes_snapshot {
+            snapshot(&old);
+        }
+
+        let undone_us = insert(&old, 2);
+        let old_end_us = back_up(&old);
+        let uncovered_us = insert(&old, 3);
+        old.stop();
+
+        restore(&path("backup"), &path("new"), Some(restore_point_us)).unwrap();
+        let new = start(&path("new"));
+        let resumed_us = insert(&new, 4);
+        back_up(&new);
+        insert(&new, 5);
+        back_up(&new);
+        new.stop();
+
+        let error = restore(&path("backup"), &path("refused"), Some(uncovered_us)).unwrap_err().to_string();
+        assert!(error.contains(&format!("to {}, and from", PointInTime(old_end_us))), "{error}");
+
+        for (until_us, highest_id) in [(restore_point_us, 1), (undone_us, 2), (resumed_us, 4)] {
+            let data = path(&format!("restored-{highest_id}"));
+            restore(&path("backup"), &data, Some(until_us)).unwrap();
+
+            let node = start(&data);
+            assert_eq!(query_integer(&mut connect(&node), "SELECT MAX(id) FROM rules"), highest_id);
+            node.stop();
+        }
+
+        let target = Directory::open_for_read(&path("backup")).unwrap();
+        let archive = Archive::open(&target).unwrap();
+        let earliest_us = Restorable::verify(&archive, None, &mut ()).unwrap().plan.earliest_us;
+        assert!(uncovered_us < earliest_us && earliest_us <= resumed_us, "{}", PointInTime(earliest_us));
+    }
+}
+
 /// Starts a node, inserts 30 rows and takes a backup. Returns the temporary directory, the backup path, the
 /// node and a timestamp after the first 20 rows.
 fn node_with_backup() -> (TempDir, PathBuf, Node, i64) {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read},
+    ops::Range,
 };
 use tollgate_cluster::UnsupportedVersion;
 use tollgate_disk::DataFile;
@@ -58,6 +59,8 @@ pub struct RestoreSource<'a> {
     pub segments: Vec<&'a StoredFile>,
     pub snapshots: Vec<&'a StoredFile>,
     pub data_files: FilesByName<'a>,
+    /// The time between the previous chain and the first backup of this one, if there is a previous chain.
+    pub gap_us: Option<Range<i64>>,
 }
 
 impl<'a> Archive<'a> {
@@ -364,6 +367,7 @@ impl<'a> Archive<'a> {
             segments: backup.segments().collect(),
             snapshots: backup.snapshots().collect(),
             data_files: backup.data_files(),
+            gap_us: self.gap_before_chain(index),
         };
 
         if index == 0 || until_us.is_none() {
@@ -379,6 +383,13 @@ impl<'a> Archive<'a> {
         chosen.snapshots.extend(removed);
         chosen.data_files = before.data_files().into_iter().chain(chosen.data_files).collect();
         Ok(chosen)
+    }
+
+    /// Returns the time between the chain that contains the backup at `index` and the previous chain.
+    fn gap_before_chain(&self, index: usize) -> Option<Range<i64>> {
+        let mut pairs = self.backups[..=index].array_windows();
+        let [before, first] = pairs.rfind(|[before, backup]| shared_segments(before, backup).is_none())?;
+        Some(before.taken_us..first.taken_us)
     }
 
     /// Returns the first and last backup of each chain. A chain is a sequence of backups without gaps in the

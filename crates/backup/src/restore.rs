@@ -273,7 +273,8 @@ fn plan(
     }
 
     let created_us = source.backup.cluster_start_ms.saturating_mul(1000);
-    let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us);
+    let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us)
+        .after_gap(source.gap_us.clone());
     let mut log = LogReader::new(archive, &source.segments);
     for file in &source.segments {
         let mut visit = |sequence, parts: Vec<GroupAppend>| timeline.record(sequence, &parts);

@@ -10,6 +10,7 @@
 
 use crate::PointInTime;
 use bytes::Bytes;
+use std::ops::Range;
 use tollgate_cluster::{
     consensus::FOUNDER,
     log::{GroupAppend, LogStart, Membership, SnapshotMeta},
@@ -48,6 +49,8 @@ pub(crate) struct Timeline {
     seen_us: Option<i64>,
     /// The creation time of the database.
     created_us: i64,
+    /// The time after the previous chain of backups for which this log has not shown any change.
+    gap_us: Option<Range<i64>>,
     partitions: Vec<PartitionTimeline>,
     failure: Option<TimelineError>,
 }
@@ -138,9 +141,19 @@ impl Timeline {
             end_index: u64::MAX,
             seen_us: None,
             created_us,
+            gap_us: None,
             partitions: (0..u32::from(partitions)).map(timeline).collect(),
             failure: None,
         }
+    }
+
+    /// Declares that the log does not continue the backup taken at the start of `gap_us`. The log then covers
+    /// the gap only from its first change in it.
+    ///
+    /// The log of a restored node reaches back to before the gap, but lacks the transactions that the restore
+    /// undid. It would present the restored state as the state at the times when the old node was running.
+    pub(crate) fn after_gap(self, gap_us: Option<Range<i64>>) -> Timeline {
+        Timeline { gap_us, ..self }
     }
 
     /// Processes the next log record.
@@ -203,6 +216,10 @@ impl Timeline {
         for part in parts {
             let block = block::decode(&part.block).map_err(|error| TimelineError::Block(sequence, error))?;
             self.seen_us = self.seen_us.max(Some(block.timestamp_us));
+
+            if let Some(gap_us) = self.gap_us.as_mut().filter(|gap_us| block.timestamp_us > gap_us.start) {
+                gap_us.end = gap_us.end.min(block.timestamp_us);
+            }
         }
         Ok(())
     }
@@ -229,6 +246,10 @@ impl Timeline {
         for (group, timeline) in (0..).zip(&mut self.partitions) {
             let from_us = timeline.finish(self.created_us).ok_or(TimelineError::NoSnapshot(group))?;
             earliest_us = earliest_us.max(from_us);
+        }
+
+        if let Some(gap_us) = self.gap_us.as_ref().filter(|gap_us| earliest_us <= gap_us.start) {
+            earliest_us = gap_us.end;
         }
 
         if self.until_us < earliest_us {
