@@ -61,6 +61,25 @@ fn commands_reach_only_the_named_node() {
 }
 
 #[test]
+fn output_never_replaces_an_input_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = directory.path().join("input");
+    fs::write(&input, "original").unwrap();
+
+    for arguments in [
+        "rules backtest shop --events input --html ./input",
+        "rules backtest shop --events payments=input --html input",
+        "rules export shop --events input --output ./input",
+        "sql --file input --output ./input",
+    ] {
+        let words: Vec<&str> = arguments.split(' ').collect();
+        let failed = run(directory.path(), &words);
+        assert!(failed.code == 1 && failed.err.contains("must not be"), "{arguments}: {failed:?}");
+        assert_eq!(fs::read_to_string(&input).unwrap(), "original");
+    }
+}
+
+#[test]
 fn unprivileged_api_key_works_over_tls_with_system_trust() {
     let authority = Authority::new();
     let server = start_with_tls(&authority, "");

@@ -78,6 +78,13 @@ impl Replay {
         })
     }
 
+    /// Fails if the file that `option` names for writing is one of the event files.
+    fn ensure_not_input(&self, option: &str, output: &Path) -> Result<()> {
+        let is_input = self.files().any(|(_, file)| is_same_file(file, output));
+        ensure!(!is_input, "{option} must not be an event file");
+        Ok(())
+    }
+
     pub(super) fn offline(&self) -> FileReplay<'_> {
         FileReplay {
             directory: &self.local.directory,
@@ -97,6 +104,10 @@ impl Replay {
 
 impl Backtest {
     pub(super) fn run(self) -> Result<ExitCode> {
+        if let Some(html) = &self.report.html {
+            self.replay.ensure_not_input("--html", html)?;
+        }
+
         let (result, rejected) = if self.replay.events.is_empty() {
             (self.on_server()?, 0)
         } else {
@@ -146,10 +157,7 @@ impl Export {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Export { replay, output } = &self;
         let name = self.output.display().to_string();
-        ensure!(
-            !replay.files().any(|(_, file)| is_same_file(file, output)),
-            "--output must not be an event file"
-        );
+        replay.ensure_not_input("--output", output)?;
         ensure!(output.is_file() || !output.exists(), "--output must be a regular file, but {name} is not");
 
         // The file gets its name only when it is complete.

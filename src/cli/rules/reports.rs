@@ -22,7 +22,7 @@ use tollgate_analysis::{
 pub(super) struct ReportOptions {
     /// Also write the results to an HTML file with plots
     #[arg(long, value_name = "FILE", value_parser = options::path())]
-    html: Option<PathBuf>,
+    pub(super) html: Option<PathBuf>,
     /// Number of events per day for precision at k [default: the review capacity, or 100]
     #[arg(long, value_name = "K")]
     top_k: Option<NonZeroUsize>,

@@ -12,7 +12,7 @@ mod terminal;
 pub(super) use catalog::fetch_schema;
 
 use super::{node::VoltPort, options};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use session::{Output, Session};
 use std::{
@@ -20,6 +20,7 @@ use std::{
     path::PathBuf,
     process::ExitCode,
 };
+use tollgate_cli_core::event_file::is_same_file;
 use tollgate_sql::Conventions;
 
 /// Run SQL statements, a VoltDB sqlcmd script or an interactive shell
@@ -62,6 +63,10 @@ Examples:
 
 impl Sql {
     pub(super) fn run(self) -> Result<ExitCode> {
+        if let (Some(script), Some(output)) = (&self.file, &self.output) {
+            ensure!(!is_same_file(script, output), "--output must not be the file of --file");
+        }
+
         let conventions = if self.voltdb { Conventions::VoltDb } else { Conventions::PostgreSql };
         let mut session = Session::open(self.server, conventions)?;
         session.is_timing = self.timing;
