@@ -156,6 +156,7 @@ fn find<'a>(listed: &'a StreamList, name: &str) -> Result<&'a StreamInfo> {
     found.with_context(|| {
         let names: Vec<&str> = listed.streams.iter().map(|stream| stream.name.as_str()).collect();
         match did_you_mean(name, names.iter().copied()) {
+            _ if names.is_empty() => format!("unknown stream {name}; the database has no streams"),
             hint if hint.is_empty() => {
                 format!("unknown stream {name}; available streams: {}", names.join(", "))
             }

@@ -84,11 +84,9 @@ pub(super) fn text(suggestions: &Suggestions) -> String {
         if let Some(later) = validation {
             details += &format!("later events: {}\n", accuracy(later));
         }
-        text += &format!(
-            "{}: {effect} about {hits_per_day} events a day\n{}\n",
-            cell(&rule.name),
-            indented(&details)
-        );
+
+        let events = counted(hits_per_day, "event");
+        text += &format!("{}: {effect} about {events} a day\n{}\n", cell(&rule.name), indented(&details));
     }
 
     if let (Some(learning), Some(validation), Some(all)) =
