@@ -64,7 +64,7 @@ Examples:
 impl Sql {
     pub(super) fn run(self) -> Result<ExitCode> {
         if let (Some(script), Some(output)) = (&self.file, &self.output) {
-            ensure!(!is_same_file(script, output), "--output must not be the file of --file");
+            ensure!(!is_same_file(script, output), "--output must not be the input file");
         }
 
         let conventions = if self.voltdb { Conventions::VoltDb } else { Conventions::PostgreSql };
