@@ -98,8 +98,11 @@ impl Serve {
             config.data_dir.clone_from(data_dir);
         }
 
-        config.create_data_dir |=
-            self.create || file.is_some_and(|file| is_missing_beside(&config.data_dir, file));
+        // A mistyped `--data-dir` must not start a node that decides without its history.
+        let is_first_start =
+            self.data_dir.is_none() && file.is_some_and(|file| is_missing_beside(&config.data_dir, file));
+        config.create_data_dir |= self.create || is_first_start;
+
         if let Some(port) = self.volt_port {
             config.listen.volt.set_port(port);
         }
@@ -222,12 +225,10 @@ mod tests {
     fn database_is_created_on_request_or_next_to_configuration() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("some.toml");
-        std::fs::write(&path, "").unwrap();
 
         let creates = |data_dir: PathBuf, create| {
-            let config = Some(path.clone());
-            let data_dir = Some(data_dir);
-            let serve = Serve { config, data_dir, create, ..Serve::default() };
+            std::fs::write(&path, format!("data_dir = {data_dir:?}")).unwrap();
+            let serve = Serve { config: Some(path.clone()), create, ..Serve::default() };
             serve.config().unwrap().create_data_dir
         };
         assert!(creates(temporary.path().join("data"), false));
@@ -237,5 +238,18 @@ mod tests {
         std::fs::create_dir(temporary.path().join("disk")).unwrap();
         assert!(!creates(temporary.path().join("disk"), false), "an empty directory may be a mount point");
         assert!(!creates(temporary.path().join("disk/data"), false));
+    }
+
+    #[test]
+    fn data_dir_option_creates_a_database_only_on_request() {
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("some.toml");
+        std::fs::write(&path, "").unwrap();
+
+        for create in [false, true] {
+            let data_dir = Some(temporary.path().join("typo"));
+            let serve = Serve { config: Some(path.clone()), data_dir, create, ..Serve::default() };
+            assert_eq!(serve.config().unwrap().create_data_dir, create);
+        }
     }
 }
