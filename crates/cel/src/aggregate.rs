@@ -2,9 +2,10 @@
 
 use crate::{
     budget,
-    code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Resource, Step, Window},
+    code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Step, Window},
     evaluate::{NoValue, Outcome, Scope},
     moments::FLOATING_ROWS_MAX,
+    nearest,
     sample::Sample,
     scalar::{Kind, Scalar},
     scan_limit::{LimitedScan, NESTED_FACTOR, RowBudget, SCANNED_ROWS},
@@ -15,7 +16,7 @@ use tollgate_schema::{row::RowRef, value::Decimal};
 /// Budget steps for finding the first row of a history.
 const SEEK_STEPS: u64 = 64;
 /// Budget steps for reading a row, apart from evaluating expressions on it.
-const READ_STEPS: u64 = 4;
+pub(crate) const READ_STEPS: u64 = 4;
 /// Budget steps for looking up and storing an element of `distinct()`.
 const DISTINCT_STEPS: u64 = 16;
 
@@ -28,6 +29,9 @@ pub(crate) struct Range {
 
 impl Range {
     /// Returns the intersection of `windows` for the event in `scope`.
+    ///
+    /// The range of a late event also covers every later row that could share a window with it. Whichever
+    /// event of a window arrives last therefore sees all the others, and a limit holds in any order.
     pub(crate) fn for_event(windows: &[Window], scope: &Scope<'_>) -> Outcome<Range> {
         let at_us = scope.at_us;
         let mut range = Range::fixed_offsets(windows).at(at_us);
@@ -35,23 +39,23 @@ impl Range {
             let after_us = match window {
                 Window::Since(time) => scope.integer(*time)?,
                 Window::This(unit, zone) => {
-                    let zone = zone.map(|zone| &scope.code.resources[usize::from(zone)]);
-                    let start_us = match zone {
-                        Some(Resource::Zone(zone)) => zone.start_us(*unit, at_us),
-                        _ => unit.start_us(at_us),
-                    };
-                    start_us.saturating_sub(1)
+                    unit.local_start_us(scope.code.zone(*zone), at_us).saturating_sub(1)
                 }
                 Window::Past | Window::Within(_) | Window::OlderThan(_) | Window::Around(_) => continue,
             };
             range = range.intersect(Range { after_us, until_us: at_us });
         }
 
+        if scope.is_late() {
+            range.until_us =
+                windows.iter().map(|window| window.late_end_us(scope)).fold(scope.latest_us, i64::min);
+        }
+
         Ok(range)
     }
 
-    /// Returns the intersection of `windows` as offsets from the event time, or `None` if the offsets vary
-    /// between events.
+    /// Returns the intersection of `windows` as offsets from the time of an event that is not late, or `None`
+    /// if the offsets vary between events.
     pub(crate) fn relative(windows: &[Window]) -> Option<Range> {
         let is_fixed = !windows.iter().any(|window| matches!(window, Window::Since(_) | Window::This(..)));
         is_fixed.then(|| Range::fixed_offsets(windows))
@@ -91,6 +95,21 @@ impl Range {
     #[inline]
     pub(crate) fn at(self, at_us: i64) -> Range {
         Range { after_us: at_us.saturating_add(self.after_us), until_us: at_us.saturating_add(self.until_us) }
+    }
+}
+
+impl Window {
+    /// Returns the last timestamp that the window covers for a late event.
+    fn late_end_us(self, scope: &Scope<'_>) -> i64 {
+        let at_us = scope.at_us;
+        match self {
+            Window::Past | Window::Since(_) => i64::MAX,
+            Window::Within(width_us) | Window::Around(width_us) => at_us.saturating_add(width_us - 1),
+            Window::OlderThan(age_us) => at_us.saturating_sub(age_us),
+            Window::This(unit, zone) => {
+                unit.local_end_us(scope.code.zone(zone), at_us).saturating_sub(1).max(at_us)
+            }
+        }
     }
 }
 
@@ -140,6 +159,8 @@ pub(crate) struct AggregateState<'a> {
     /// The remaining row count of each `recent` step, and the timestamp of the last row to reach each
     /// `session` step.
     steps: Vec<i64>,
+    /// The time from which sessions count back. The later rows in `range` belong to every session.
+    origin_us: i64,
     /// The elements seen by a distinct aggregate. This is a tree because clients control the values and could
     /// force collisions in a hash table with a fixed seed.
     seen: BTreeSet<Ordered<'a>>,
@@ -164,7 +185,13 @@ impl<'a> AggregateState<'a> {
             return Err(NoValue::Event);
         }
 
-        let range = Range::for_event(&aggregate.windows, scope)?;
+        let mut range = Range::for_event(&aggregate.windows, scope)?;
+        let mut origin_us = range.until_us;
+        if scope.is_late() && range.until_us > scope.at_us && aggregate.counts_back(scope.code) {
+            range.until_us = nearest::end_us(aggregate, scope, range)?;
+            origin_us = scope.at_us;
+        }
+
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),
             Step::Filter(_) | Step::Session(_) => scope.at_us.min(range.until_us),
@@ -175,6 +202,7 @@ impl<'a> AggregateState<'a> {
             scope: scope.inner(),
             range,
             steps: steps.collect(),
+            origin_us,
             seen: BTreeSet::new(),
             row_cost: READ_STEPS + scope.code.row_weight(aggregate),
             rows: 0,
@@ -274,7 +302,7 @@ impl<'a> AggregateState<'a> {
                     if state.saturating_sub(time_us) >= *gap_us {
                         return Ok(StepOutcome::Stop);
                     }
-                    *state = time_us;
+                    *state = time_us.min(self.origin_us);
                 }
             }
         }

@@ -42,6 +42,35 @@ impl Unit {
 
         first_day.saturating_mul(MICROS_PER_DAY)
     }
+
+    /// Returns the start of the calendar unit that contains `at_us` in `zone`, or else in UTC.
+    pub(crate) fn local_start_us(self, zone: Option<&Zone>, at_us: i64) -> i64 {
+        zone.map_or_else(|| self.start_us(at_us), |zone| zone.start_us(self, at_us))
+    }
+
+    /// Returns the start of the unit after the one that contains `at_us`.
+    pub(crate) fn local_end_us(self, zone: Option<&Zone>, at_us: i64) -> i64 {
+        // Units vary in length, so begin in a later one and step back.
+        let mut end_us = self.local_start_us(zone, at_us.saturating_add(2 * self.longest_us()));
+        loop {
+            let previous_us = self.local_start_us(zone, end_us.saturating_sub(1));
+            if previous_us <= at_us || previous_us >= end_us {
+                return end_us;
+            }
+            end_us = previous_us;
+        }
+    }
+
+    /// Returns the maximum length of the unit, ignoring DST.
+    pub(crate) fn longest_us(self) -> i64 {
+        match self {
+            Unit::Hour => MICROS_PER_HOUR,
+            Unit::Day => MICROS_PER_DAY,
+            Unit::Week => 7 * MICROS_PER_DAY,
+            Unit::Month => 31 * MICROS_PER_DAY,
+            Unit::Year => 366 * MICROS_PER_DAY,
+        }
+    }
 }
 
 /// A named time zone or a fixed UTC offset.
@@ -156,12 +185,30 @@ mod tests {
     }
 
     #[test]
+    fn unit_ends_where_the_next_one_starts() {
+        let first = parse_timestamp("2026-01-01").unwrap();
+        for name in ["UTC", "Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"] {
+            let zone = Zone::find(name);
+            let times = (0..366 * 24).step_by(7).map(|hour| first + hour * MICROS_PER_HOUR);
+            for (at, (_, unit)) in times.zip(UNITS.iter().cycle()) {
+                let end = unit.local_end_us(zone.as_ref(), at);
+                assert_eq!(unit.local_start_us(zone.as_ref(), end), end, "{name} {unit:?} {at}");
+                assert_eq!(
+                    unit.local_start_us(zone.as_ref(), end - 1),
+                    unit.local_start_us(zone.as_ref(), at)
+                );
+            }
+        }
+    }
+
+    #[test]
     fn unit_start_handles_extreme_timestamps() {
         let zone = Zone::find("Europe/Berlin").unwrap();
         for at in [i64::MIN, i64::MIN + 1, -1, 0, i64::MAX] {
             for (_, unit) in UNITS {
                 assert!(unit.start_us(at) <= at || at < i64::MIN + (400 * MICROS_PER_DAY));
                 zone.start_us(unit, at);
+                unit.local_end_us(Some(&zone), at);
             }
         }
     }

@@ -144,10 +144,22 @@ pub(crate) struct NodeInfo {
     /// The number of enclosing histories that must have a current row, or 0 if the node depends only on the
     /// event.
     pub(crate) levels: u8,
+    pub(crate) dependency: Dependency,
+    /// Whether the node contains a call or a division, which can be undefined for its operands.
+    pub(crate) may_be_undefined: bool,
     depth: u16,
     weight: u32,
     /// The source location of its first occurrence.
     pub(crate) origin: Origin,
+}
+
+/// The data that a node reads. Each variant may include the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dependency {
+    Event,
+    /// A list, a ledger or an entity's row.
+    State,
+    History,
 }
 
 /// A source location: the index of a source string and a span within it.
@@ -173,7 +185,8 @@ pub(crate) struct Aggregate {
     pub(crate) reducer: Reducer,
 }
 
-/// A time window relative to the event time `t`. Lengths are in microseconds.
+/// A time window relative to the event time `t`. Lengths are in microseconds. For a late event, the windows
+/// that end at `t` extend beyond it: see [`Range::for_event`](crate::aggregate::Range::for_event).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Window {
     /// `(-∞, t]`
@@ -240,11 +253,21 @@ pub struct Code {
     pub(crate) maps_after_distinct: Vec<Origin>,
     /// The number of rows that an aggregate may scan, unless it is the default.
     pub(crate) scan_limit: Option<u32>,
+    /// The field with the event time, if the windows of a late event also cover later rows.
+    pub(crate) late_time_field: Option<u16>,
 }
 
 impl Code {
     pub(crate) fn scan_limit(&self) -> usize {
         self.scan_limit.unwrap_or(crate::SCAN_LIMIT) as usize
+    }
+
+    /// Returns the time zone at an index of `resources`.
+    pub(crate) fn zone(&self, index: Option<u16>) -> Option<&Zone> {
+        match &self.resources[usize::from(index?)] {
+            Resource::Zone(zone) => Some(zone),
+            _ => None,
+        }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
@@ -445,14 +468,34 @@ impl CodeBuilder {
     }
 
     fn info(&self, id: NodeId, kind: Kind, origin: Origin) -> NodeInfo {
-        let mut info = NodeInfo { kind, levels: 0, depth: 1, weight: 1, origin };
+        let node = self.code.node(id);
+        let (dependency, may_be_undefined) = match *node {
+            Node::Observed(query) => {
+                let query = self.code.info(self.code.queries[usize::from(query)]);
+                (query.dependency, query.may_be_undefined)
+            }
+            Node::Aggregate(_) | Node::Column { .. } => (Dependency::History, false),
+            Node::EntityColumn { .. } | Node::Balance { .. } | Node::Listed { .. } => {
+                (Dependency::State, false)
+            }
+            Node::Arithmetic(operator, ..) => {
+                let is_division = matches!(operator, Operator::Divide | Operator::Remainder);
+                (Dependency::Event, is_division || matches!(kind, Kind::Text | Kind::Binary))
+            }
+            _ => (Dependency::Event, matches!(node, Node::Call(..))),
+        };
+
+        let mut info =
+            NodeInfo { kind, levels: 0, dependency, may_be_undefined, depth: 1, weight: 1, origin };
         self.code.visit_parts(id, |part| {
             let part = self.code.info(part);
+            info.dependency = info.dependency.max(part.dependency);
+            info.may_be_undefined |= part.may_be_undefined;
             info.depth = info.depth.max(part.depth + 1);
             info.weight = info.weight.saturating_add(part.weight);
         });
 
-        info.levels = match self.code.node(id) {
+        info.levels = match node {
             Node::Column { level, .. } => level + 1,
             Node::Aggregate(aggregate) => self.levels_of(&self.code.aggregates[*aggregate as usize]),
             _ => {

@@ -48,6 +48,8 @@ pub struct Scope<'a> {
     pub code: &'a Code,
     pub event: &'a [Value],
     pub at_us: i64,
+    /// The timestamp of the newest row that windows cover. It exceeds `at_us` only for a late event.
+    pub(crate) latest_us: i64,
     pub(crate) observed: &'a [Observed],
     pub source: &'a dyn Source<'a>,
     /// The current row of each enclosing scan, outermost first. Only the first `level` entries are valid.
@@ -66,7 +68,13 @@ impl<'a> Scope<'a> {
         observed: &'a [Observed],
         source: &'a dyn Source<'a>,
     ) -> Scope<'a> {
-        Scope { code, event, at_us, observed, source, rows: [NO_ROW; LEVELS_MAX], level: 0 }
+        Scope { code, event, at_us, latest_us: at_us, observed, source, rows: [NO_ROW; LEVELS_MAX], level: 0 }
+    }
+
+    /// Returns whether rows with later timestamps were recorded before the event, and count in its windows.
+    #[inline]
+    pub(crate) fn is_late(&self) -> bool {
+        self.latest_us > self.at_us
     }
 
     /// Returns the scope for a nested history scan. Call `set_row` before evaluating in it.

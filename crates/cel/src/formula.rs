@@ -1,8 +1,8 @@
 //! Standalone expressions over a list of values, which need no stored data and no clock.
 
 use crate::{
-    Compiler, ExpressionError, ExpressionId, Missing, Names, Program, RuleInputs, code::Node,
-    evaluate::NoValue, scalar::Kind,
+    Compiler, ExpressionError, ExpressionId, Fault, Missing, Names, Program, RequiredFields, RuleInputs,
+    code::Node, evaluate::NoValue, scalar::Kind,
 };
 use std::ops::RangeInclusive;
 use tollgate_schema::{row::RowRef, value::Value};
@@ -47,6 +47,11 @@ impl Formula {
             Ok(scalar) => Some(scalar.into_value()),
             Err(reason) => (reason != NoValue::Overflow).then_some(Value::Null),
         }
+    }
+
+    /// Returns the fault that makes the result unknown, if there is one.
+    pub fn fault(&self, values: &[Value], required: &RequiredFields) -> Option<Fault> {
+        self.program.fault(self.id, values, 0, &self.program.observe(values, 0, &NoData), required)
     }
 
     /// Returns the subexpression that makes the result unknown, if there is one.

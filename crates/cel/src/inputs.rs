@@ -74,6 +74,11 @@ pub trait RuleInputs {
         None
     }
 
+    /// Returns false to evaluate a late event as if it had arrived on time, without the later rows.
+    fn has_later_rows(&self) -> bool {
+        true
+    }
+
     /// Returns the [`WINDOW_LIMIT`]. Offline jobs return `usize::MAX`, so that incremental aggregates always
     /// have a value.
     fn window_limit(&self) -> usize {

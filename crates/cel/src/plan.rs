@@ -10,7 +10,7 @@ use crate::{
     scan::HistoryScan,
     totals::{Signatures, WindowTotals},
 };
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use tollgate_schema::value::Value;
 
 /// The steps that execute a program's queries. Each step depends only on the results of earlier steps.
@@ -36,6 +36,8 @@ struct Step {
     /// Pairs of a query and the argument of its `since`. A shared scan reports any failure of that argument
     /// as a missing value, so an overflow is also propagated explicitly.
     starts: Vec<(usize, NodeId)>,
+    /// The index of one aggregate for each history whose later rows the step covers.
+    late_histories: Vec<usize>,
 }
 
 impl Step {
@@ -63,7 +65,26 @@ impl Step {
         let others = HotQueries::new(code, &others);
         let has_both_kinds = totals.is_some() && others.is_some();
         let shared = if has_both_kinds { HistoryScan::new(code, &queries) } else { None };
-        Step { first, count, totals, others, shared, dependencies: pairs, starts }
+        let late_histories = late_histories(code, &code.queries[first..first + count]);
+        Step { first, count, totals, others, shared, dependencies: pairs, starts, late_histories }
+    }
+
+    /// Returns the newest timestamp among the event and the rows that the step can read.
+    #[inline]
+    fn latest_us(&self, code: &Code, at_us: i64, inputs: &impl RuleInputs) -> i64 {
+        let mut latest_us = at_us;
+        for aggregate in self.late_histories.iter().map(|index| &code.aggregates[*index]) {
+            let entity = usize::from(aggregate.entity);
+            if inputs.has_later_rows() && inputs.is_known(entity) {
+                let times = at_us.saturating_add(1)..=i64::MAX;
+                inputs.visit_history_without_strings(entity, aggregate.history.into(), times, |row| {
+                    latest_us = latest_us.max(aggregate.time_of(row));
+                    false
+                });
+            }
+        }
+
+        latest_us
     }
 
     #[inline]
@@ -124,7 +145,8 @@ impl Plan {
     ) {
         for step in self.steps.iter().filter(|step| is_selected(step.first..step.first + step.count)) {
             let (computed, pending) = results.split_at_mut(step.first);
-            let scope = Scope::new(code, event, at_us, computed, &inputs);
+            let latest_us = step.latest_us(code, at_us, inputs);
+            let scope = Scope { latest_us, ..Scope::new(code, event, at_us, computed, &inputs) };
             let pending = &mut pending[..step.count];
             step.observe(&scope, inputs, pending);
             if inputs.take_truncation() {
@@ -176,6 +198,22 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
 
     groups.sort_by_key(|(level, ..)| *level);
     groups.into_iter().map(|(_, _, queries)| queries).collect()
+}
+
+/// Returns [`Step::late_histories`] for the given queries, including the histories of their nested scans.
+fn late_histories(code: &Code, queries: &[NodeId]) -> Vec<usize> {
+    if code.late_time_field.is_none() {
+        return Vec::new();
+    }
+
+    let parts =
+        reachable(queries.to_vec(), |node, pending| code.visit_parts(node, |part| pending.push(part)));
+    let histories = parts.into_iter().filter_map(|part| {
+        let Node::Aggregate(index) = *code.node(part) else { return None };
+        let aggregate = &code.aggregates[index as usize];
+        Some(((aggregate.entity, aggregate.history), index as usize))
+    });
+    BTreeMap::from_iter(histories).into_values().collect()
 }
 
 /// Returns the queries that `node` depends on.

@@ -51,6 +51,11 @@ impl Precondition {
             }
         }
 
+        // Counting every later row is cheaper than finding out which windows cover it.
+        if let Some(found) = found.as_mut().filter(|_| code.late_time_field.is_some()) {
+            found.range.until_us = i64::MAX;
+        }
+
         found
     }
 

@@ -47,11 +47,11 @@ impl ConditionResults {
         self.0.unknown.iter().copied().map(ExpressionId)
     }
 
-    /// Returns the unknown conditions if any overflow occurred. Use [`Program::overflows`] and
-    /// [`Program::exceeds_scan_limit`] to check each one.
+    /// Returns whether any overflow occurred. Use [`Program::overflows`] and [`Program::exceeds_scan_limit`] to
+    /// check each unknown condition.
     #[inline]
-    pub fn overflow_suspects(&self) -> Option<impl Iterator<Item = ExpressionId>> {
-        self.0.has_overflow.then(|| self.unknown())
+    pub fn has_overflow(&self) -> bool {
+        self.0.has_overflow
     }
 
     /// Marks the given unknown conditions as true.
@@ -414,6 +414,15 @@ impl Program {
             panic!("{id:?} is not a condition")
         };
         *node
+    }
+
+    /// Returns the root node of a condition or value.
+    #[inline]
+    pub(crate) fn root(&self, id: ExpressionId) -> NodeId {
+        match self.expression(id) {
+            Expression::Condition { node, .. } | Expression::Value(node) => *node,
+            Expression::Template(_) => panic!("{id:?} is a template"),
+        }
     }
 
     /// Returns the root nodes of a condition, value or template.

@@ -2,7 +2,6 @@
 //! missing indexes and to estimate costs.
 
 use crate::{
-    calendar::Unit,
     code::{Aggregate, ColumnLocation, Node, NodeId, Reducer, Step, Window, reachable},
     compiler::ExpressionId,
     hot::is_summarized,
@@ -11,7 +10,7 @@ use crate::{
     scan::computation,
     totals::Signatures,
 };
-use tollgate_schema::{catalog::TableDef, timestamp::MICROS_PER_DAY};
+use tollgate_schema::catalog::TableDef;
 
 /// A history window with a bounded lookback.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -372,19 +371,8 @@ impl Program {
 fn reach_us(aggregate: &Aggregate) -> Option<i64> {
     let reaches = aggregate.windows.iter().filter_map(|window| match window {
         Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
-        Window::This(unit, _) => Some(longest_us(*unit)),
+        Window::This(unit, _) => Some(unit.longest_us()),
         Window::Past | Window::OlderThan(_) | Window::Since(_) => None,
     });
     reaches.min()
-}
-
-/// Returns the maximum length of a calendar unit, ignoring DST.
-fn longest_us(unit: Unit) -> i64 {
-    match unit {
-        Unit::Hour => MICROS_PER_DAY / 24,
-        Unit::Day => MICROS_PER_DAY,
-        Unit::Week => 7 * MICROS_PER_DAY,
-        Unit::Month => 31 * MICROS_PER_DAY,
-        Unit::Year => 366 * MICROS_PER_DAY,
-    }
 }

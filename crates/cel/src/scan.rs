@@ -39,6 +39,8 @@ pub(crate) struct HistoryScan {
     row_aggregates: Vec<(usize, usize)>,
     /// Whether any query may read a string column.
     reads_strings: bool,
+    /// Whether any query counts back from the event, and so has its own range if the event is late.
+    counts_back: bool,
 }
 
 #[derive(Debug)]
@@ -74,6 +76,7 @@ impl HistoryScan {
             output_count: 0,
             row_aggregates: Vec::new(),
             reads_strings: false,
+            counts_back: false,
         };
 
         for &(query, index) in queries {
@@ -98,6 +101,7 @@ impl HistoryScan {
     fn add(&mut self, code: &Code, query: usize, index: usize) {
         let aggregate = &code.aggregates[index];
         aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
+        self.counts_back |= aggregate.counts_back(code);
         let Some((filters, computation)) = computation(code, aggregate) else {
             self.row_aggregates.push((query, index));
             return;
@@ -128,7 +132,8 @@ impl HistoryScan {
     }
 
     /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
-    /// Returns `None` if the queries may need more than `rows_max` rows, which must be at least one batch.
+    /// Returns `None` if the queries cannot share a scan for this event, or may need more than `rows_max` rows,
+    /// which must be at least one batch.
     pub(crate) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,
@@ -140,6 +145,9 @@ impl HistoryScan {
         if !inputs.is_known(self.entity) {
             self.set_all_missing(first, results);
             return Some(0);
+        }
+        if self.counts_back && scope.is_late() {
+            return None;
         }
 
         let mut ranges = Ranges::new(self, scope);
@@ -351,7 +359,7 @@ fn add_rows<'a>(states: &mut [(usize, AggregateState<'a>, bool)], rows: &[RowRef
 struct Ranges<'w> {
     scan: &'w HistoryScan,
     at_us: i64,
-    /// The range of each window. Empty if all windows have fixed offsets from the event time.
+    /// The range of each window. Empty if all have fixed offsets from the time of this event.
     computed: Vec<Range>,
     /// The range that covers all windows.
     all: Range,
@@ -369,7 +377,7 @@ impl<'w> Ranges<'w> {
         let mut ranges =
             Ranges { scan, at_us, computed: Vec::new(), all: EMPTY_RANGE, has_missing_start: false };
         match scan.all {
-            Some(all) if !scan.windows.is_empty() => ranges.all = all.at(at_us),
+            Some(all) if !scan.windows.is_empty() && !scope.is_late() => ranges.all = all.at(at_us),
             _ => ranges.compute(scope),
         }
 

@@ -23,7 +23,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_schema::row::RowRef;
-use tollgate_storage::{Measure, Summands, Timeline};
+use tollgate_storage::{EdgeTotals, Measure, Summands, Timeline};
 
 /// The largest summand that cannot overflow an `i128` sum at any table size. With larger values, overflow can
 /// depend on row order.
@@ -42,7 +42,8 @@ pub(crate) struct WindowTotals {
     windows: Vec<Vec<Window>>,
     /// The range of each window relative to the event time, if constant.
     spans: Vec<Option<Range>>,
-    /// The distinct ends of the windows relative to the event time, in ascending order. The last is 0.
+    /// The distinct ends of the windows relative to the event time, in ascending order. The last is 0,
+    /// which stands for the newest row if the event is late.
     ends_us: Vec<i64>,
     /// The index of each window's end in `ends_us`.
     ends: Vec<usize>,
@@ -161,11 +162,17 @@ impl WindowTotals {
         }
 
         let edges_us = self.edges_us(scope);
-        let read = || timeline?.totals(&self.measure, &edges_us, limit);
-        let Ok(totals) = budget::limit(budget::SETUP_STEPS, read) else { budget::exhausted() };
+        let read = |edges_us: &[i64]| {
+            let read = || timeline?.totals(&self.measure, edges_us, limit);
+            let Ok(totals) = budget::limit(budget::SETUP_STEPS, read) else { budget::exhausted() };
+            let mut totals = totals?;
+            self.correct(scope, inputs, edges_us, &mut totals);
+            Some(totals)
+        };
+
+        let totals = if scope.is_late() { self.read_late(scope, &edges_us, read) } else { read(&edges_us) };
         let (remaining, is_too_long) = match totals {
-            Some(mut totals) => {
-                self.correct(scope, inputs, &edges_us, &mut totals);
+            Some(totals) => {
                 let (irregular, rows) = self.compute(&totals, first, results);
                 (irregular, rows > limit)
             }
@@ -182,6 +189,40 @@ impl WindowTotals {
         } else {
             self.scan.observe(scope, inputs, usize::MAX, first, results);
         }
+    }
+
+    /// Reads the totals for a late event. The windows share their last edge, which is at the newest row. If a
+    /// window ends before that, a second read finds the rows in between, and they are added to its start.
+    fn read_late(
+        &self,
+        scope: &Scope<'_>,
+        edges_us: &[i64],
+        read: impl Fn(&[i64]) -> Option<EdgeTotals>,
+    ) -> Option<EdgeTotals> {
+        let mut ends_us = edges_us.to_vec();
+        let mut short_windows = Vec::new();
+        for (window, windows) in self.windows.iter().enumerate() {
+            let end_us = Range::for_event(windows, scope).map_or(scope.latest_us, |range| range.until_us);
+            if (scope.at_us..scope.latest_us).contains(&end_us) {
+                ends_us[window] = end_us;
+                short_windows.push(window);
+            }
+        }
+
+        let mut totals = read(edges_us)?;
+        if short_windows.is_empty() {
+            return Some(totals);
+        }
+
+        let width = self.measure.width;
+        let at_ends = read(&ends_us)?;
+        let at_latest = &at_ends[at_ends.len() - width..];
+        for index in short_windows.into_iter().flat_map(|window| window * width..(window + 1) * width) {
+            let beyond = at_latest[index % width].wrapping_sub(at_ends[index]);
+            totals[index] = totals[index].wrapping_add(beyond);
+        }
+
+        Some(totals)
     }
 
     /// Applies the [corrections](RuleInputs::corrections) to the totals at each edge.
@@ -257,7 +298,10 @@ impl WindowTotals {
             None => Range::for_event(windows, scope),
         });
         let starts_us = ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(range.until_us)));
-        starts_us.chain(self.ends_us.iter().map(|end_us| at_us.saturating_add(*end_us))).collect()
+        let end_us = |offset_us: &i64| {
+            if *offset_us == 0 { scope.latest_us } else { at_us.saturating_add(*offset_us) }
+        };
+        starts_us.chain(self.ends_us.iter().map(end_us)).collect()
     }
 
     /// Computes the results from `totals`. Returns the outputs that need a scan because of an irregular row
@@ -294,9 +338,9 @@ impl WindowTotals {
     }
 }
 
-/// Returns the range from the earliest edge to the event.
+/// Returns the range from the earliest edge to the latest.
 fn range_of(edges_us: &[i64], scope: &Scope<'_>) -> Range {
-    Range { after_us: edges_us.iter().copied().fold(scope.at_us, i64::min), until_us: scope.at_us }
+    Range { after_us: edges_us.iter().copied().fold(scope.at_us, i64::min), until_us: scope.latest_us }
 }
 
 /// The unit in which the last total of `Terms` also counts all rows, above its count of irregular ones.

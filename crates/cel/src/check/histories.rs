@@ -272,14 +272,17 @@ impl Checker<'_> {
         Ok(node)
     }
 
-    fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+    fn time_offset(&self, rows: &Rows, span: Span) -> Checked<u32> {
         let history = &self.names.entities[rows.entity].histories[rows.history];
         let table = self.names.catalog.table(history.table);
-        let time_offset = match table.layout.slots.get(history.time) {
-            Some(Slot::Fixed { offset }) => *offset,
-            _ => return Err(self.error(span, format!("{} has no time column", history.name))),
-        };
+        match table.layout.slots.get(history.time) {
+            Some(Slot::Fixed { offset }) => Ok(*offset),
+            _ => Err(self.error(span, format!("{} has no time column", history.name))),
+        }
+    }
 
+    fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+        let time_offset = self.time_offset(&rows, span)?;
         let aggregate = Aggregate {
             entity: rows.entity as u16,
             history: rows.history as u16,
@@ -324,6 +327,7 @@ impl Checker<'_> {
             return Err(self.error(function.span, message));
         }
 
+        self.time_offsets.push(self.time_offset(rows, function.span)?);
         self.depth += 1;
         let depth = self.depth;
         let resolved = match rows.element {
@@ -335,6 +339,7 @@ impl Checker<'_> {
         let node = check(self, body);
         self.bound.pop();
         self.depth -= 1;
+        self.time_offsets.pop();
         node
     }
 

@@ -94,6 +94,8 @@ pub(crate) struct Checker<'a> {
     bound: Vec<(String, Resolved)>,
     /// The number of enclosing history lambdas.
     depth: usize,
+    /// The offset of the time column in the rows of each enclosing lambda, innermost last.
+    time_offsets: Vec<u32>,
     /// The subexpressions of the current expression to show in explanations.
     recorded: Vec<Subexpression>,
 }
@@ -114,6 +116,7 @@ impl<'a> Checker<'a> {
             pattern_bytes_left: PATTERNS_BYTES_MAX,
             bound: Vec::new(),
             depth: 0,
+            time_offsets: Vec::new(),
             recorded: Vec::new(),
         }
     }

@@ -2,8 +2,9 @@
 
 use super::{Checked, Checker, Resolved};
 use crate::{
-    code::{Node, NodeId},
+    code::{ColumnLocation, Node, NodeId},
     scalar::{Kind, Scalar},
+    signatures::Function,
     syntax::{Operator, Span, Syntax},
 };
 use tollgate_schema::value::Decimal;
@@ -266,7 +267,40 @@ impl Checker<'_> {
             }
         };
 
-        self.node(Node::Arithmetic(operator, first, second), kind, span)
+        let result = self.node(Node::Arithmetic(operator, first, second), kind, span)?;
+
+        // A later event must not pass every test such as `now - p.at < duration("1m")` with a negative age.
+        if operator == Operator::Subtract && self.is_late_event_time(first) && self.is_row_time(second) {
+            return self.node(Node::Call(Function::Absolute, [result].into()), kind, span);
+        }
+
+        Ok(result)
+    }
+
+    /// Returns whether a node is the time of an event whose windows can cover later rows.
+    fn is_late_event_time(&self, node: NodeId) -> bool {
+        let code = &self.builder.code;
+        code.late_time_field.is_some_and(|field| [Node::Now, Node::Variable(field)].contains(code.node(node)))
+    }
+
+    /// Returns whether a node can be the timestamp of a history row, like `p.at` or `payments.last().at`.
+    fn is_row_time(&self, node: NodeId) -> bool {
+        let code = &self.builder.code;
+        match *code.node(node) {
+            _ if code.kind(node) != Kind::Time => false,
+            Node::Column { level, location: ColumnLocation::Fixed { offset, .. }, .. } => {
+                self.time_offsets.iter().nth_back(level.into()) == Some(&offset)
+            }
+            Node::Observed(query) => self.is_row_time(code.queries[usize::from(query)]),
+            Node::Aggregate(index) => {
+                let aggregate = &code.aggregates[index as usize];
+                aggregate.element.is_some_and(|element| aggregate.is_time(code, element))
+            }
+            Node::Conditional(_, if_true, if_false) => {
+                self.is_row_time(if_true) || self.is_row_time(if_false)
+            }
+            _ => false,
+        }
     }
 
     /// Promotes two numbers to a common type: FLOAT if either is a FLOAT, then DECIMAL, then integer.

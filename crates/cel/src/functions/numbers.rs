@@ -33,6 +33,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
                 Some(Scalar::Float(if number == 0.0 { 0.0 } else { number.signum() }))
             }
             Scalar::Float(number) => Some(Scalar::Float(number.abs())),
+            Scalar::Duration(micros) => micros.checked_abs().map(Scalar::Duration),
             _ => None,
         },
         Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => round(function, first),

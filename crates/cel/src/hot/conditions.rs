@@ -8,6 +8,7 @@ use crate::{
     inputs::NoInputs,
     precondition::may_overflow,
     scalar::Kind,
+    signatures::Function,
     syntax::Operator,
     totals::{SUMMAND_STEPS, Signatures},
 };
@@ -105,16 +106,25 @@ impl Conditions {
         self.filters.iter().flatten().copied()
     }
 
-    /// Returns the part of `range` that satisfies the conditions on time. Fails if an operand has no value.
-    pub(super) fn narrow(&self, mut range: Range, scope: &Scope<'_>) -> Outcome<Range> {
+    /// Returns the part of `range` that satisfies the conditions on time. Returns `None` if an operand has no
+    /// value, or if rows on both sides of a gap satisfy them.
+    pub(super) fn narrow(&self, mut range: Range, scope: &Scope<'_>) -> Option<Range> {
         for conjunct in self.conjuncts() {
             let Conjunct::Time(operator, operand) = conjunct else { continue };
-            let time_us = match scope.code.kind(operand) {
-                Kind::Duration => {
-                    scope.at_us.checked_sub(scope.integer(operand)?).ok_or(NoValue::Overflow)?
+            let operand_us = scope.integer(operand).ok()?;
+            let is_age = scope.code.kind(operand) == Kind::Duration;
+            let time_us = if is_age { scope.at_us.checked_sub(operand_us)? } else { operand_us };
+
+            // A row after the event has the same age as one that is equally far before it.
+            if is_age && scope.code.late_time_field.is_some() {
+                let mirrored_us = scope.at_us.saturating_add(operand_us);
+                match operator {
+                    Operator::Greater => range.until_us = range.until_us.min(mirrored_us.saturating_sub(1)),
+                    Operator::GreaterOrEqual => range.until_us = range.until_us.min(mirrored_us),
+                    _ if range.until_us > scope.at_us.max(mirrored_us.saturating_sub(1)) => return None,
+                    _ => {}
                 }
-                _ => scope.integer(operand)?,
-            };
+            }
 
             match operator {
                 Operator::Less => range.until_us = range.until_us.min(time_us.saturating_sub(1)),
@@ -124,7 +134,7 @@ impl Conditions {
             }
         }
 
-        Ok(range)
+        Some(range)
     }
 
     /// Returns the row-only conditions that can exclude a row whatever the event is. Each is paired with
@@ -188,7 +198,12 @@ impl Comparison {
     fn as_time(&self, code: &Code, aggregate: &Aggregate) -> Option<Conjunct> {
         let is_time = |node| aggregate.is_time(code, node);
 
-        match *code.node(self.value) {
+        let value = match code.node(self.value) {
+            Node::Call(Function::Absolute, age) if code.kind(self.value) == Kind::Duration => age[0],
+            _ => self.value,
+        };
+
+        match *code.node(value) {
             _ if self.bypass.is_some() || matches!(self.operator, Operator::Equal | Operator::NotEqual) => {
                 None
             }

@@ -169,7 +169,7 @@ impl Query {
             && self.conditions.conjuncts().any(is_age)
             && self.aggregate().has_more_than(scope, ancient, 0);
 
-        let narrowed = self.conditions.narrow(window, scope).ok()?;
+        let narrowed = self.conditions.narrow(window, scope)?;
         if overflows { None } else { Some(narrowed) }
     }
 

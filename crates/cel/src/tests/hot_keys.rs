@@ -39,6 +39,7 @@ struct Fixture {
     disks: Vec<MemoryDisk>,
     rows: Vec<(usize, RowBuf)>,
     random: SmallRng,
+    covers_later_events: bool,
 }
 
 struct Inputs<'a> {
@@ -97,12 +98,22 @@ impl Fixture {
         let catalog = Arc::new(policy.catalog.clone());
         let (stores, disks) =
             (0..partitions).map(|_| (Store::new(catalog.clone()), MemoryDisk::default())).unzip();
-        Fixture { policy, stores, disks, rows: Vec::new(), random: SmallRng::seed_from_u64(seed) }
+        Fixture {
+            policy,
+            stores,
+            disks,
+            rows: Vec::new(),
+            random: SmallRng::seed_from_u64(seed),
+            covers_later_events: false,
+        }
     }
 
     fn program(&self, chains: &[impl AsRef<str>], scan_limit: u32) -> Program {
         let mut compiler = self.policy.compiler();
         compiler.set_scan_limit(scan_limit);
+        if self.covers_later_events {
+            compiler.cover_later_events(1);
+        }
         for text in chains.iter().map(|chain| format!("key.sales{}", chain.as_ref())) {
             compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
         }
@@ -227,7 +238,8 @@ impl Fixture {
             assert_eq!(found[query], uncached[query], "{text} at {second} for {sale:?}");
 
             let expected: Observed = self.with_inputs(false, |inputs| {
-                let scope = Scope::new(code, event, at_us, &found, &inputs);
+                let latest_us = if self.covers_later_events { i64::MAX } else { at_us };
+                let scope = Scope { latest_us, ..Scope::new(code, event, at_us, &found, &inputs) };
                 let mut state = AggregateState::new(&code.aggregates[index as usize], &scope).unwrap();
                 inputs.visit_history(0, 0, i64::MIN..=i64::MAX, |row| state.add(row));
                 state.finish().into()
@@ -309,8 +321,9 @@ const REDUCERS: &[&str] = &[
 
 #[test]
 fn hot_keys_match_a_plain_scan_under_random_changes() {
-    for seed in 0..4 {
+    for seed in 0..6 {
         let mut fixture = Fixture::new(1 + seed as usize % 3, seed);
+        fixture.covers_later_events = seed >= 3;
         let mut random = SmallRng::seed_from_u64(seed);
         let chains: Vec<_> = REDUCERS
             .iter()
@@ -341,7 +354,7 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
             }
 
             let sale = fixture.random_sale();
-            fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(&mut random).unwrap(), &sale);
+            fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60, 110].choose(&mut random).unwrap(), &sale);
             if random.random_ratio(1, 4) {
                 for (store, mark) in fixture.stores.iter_mut().zip(marks) {
                     store.rollback_to(mark);
@@ -398,6 +411,36 @@ fn a_hot_key_is_scanned_only_once() {
             fixture.insert(second, numbered_sale(second));
             fixture.flush();
         }
+    }
+}
+
+#[test]
+fn late_event_of_a_hot_key_reads_few_rows() {
+    let chains = [
+        ".within('100s').sum(p, p.cents)",
+        ".within('1h').size()",
+        ".map(p, p.card).distinct().size()",
+        ".filter(p, p.label == 'bad').last().card",
+        ".recent(3).sum(p, p.cents)",
+    ];
+
+    for partitions in [1, 3] {
+        let mut fixture = Fixture::new(partitions, 0);
+        fixture.covers_later_events = true;
+        let program = fixture.program(&chains, 100);
+        for second in 0..2000 {
+            fixture.insert(second, numbered_sale(second));
+        }
+        fixture.observe(&program, 2000, &numbered_sale(2000));
+
+        let (found, visited) = fixture.observe(&program, 1990, &numbered_sale(1990));
+        assert_eq!(found[..3], [(1891..2000).sum(), 2000, 2000].map(Observed::Integer));
+        assert!(visited < 120, "{visited} rows");
+
+        // The short window ends long before the newest row.
+        let (found, _) = fixture.observe(&program, 1000, &numbered_sale(1000));
+        assert_eq!(found[..3], [(901..1100).sum(), 2000, 2000].map(Observed::Integer));
+        assert_eq!(found[3..], [Observed::Text("5".into()), Observed::Integer(3000)]);
     }
 }
 

@@ -2,8 +2,10 @@
 
 mod conformance;
 mod errors;
+mod faults;
 mod functions;
 mod hot_keys;
+mod late_events;
 mod oracle;
 mod packs;
 mod random;

@@ -115,8 +115,8 @@ fn evaluate_conditions(
     let mut evaluated = logic.program.evaluate(event, at_us, observations);
     let observed = ObservedEvent { event, at_us, observations };
     let overflow_hits = evaluated
-        .overflow_suspects()
-        .map(|suspects| overflow::overflow_hits(logic, suspects, &evaluated, &observed, is_muted));
+        .has_overflow()
+        .then(|| overflow::overflow_hits(logic, evaluated.unknown(), &evaluated, &observed, is_muted));
     if let Some(hits) = overflow_hits {
         evaluated.assume_true(hits);
     }
