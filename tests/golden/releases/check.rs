@@ -13,7 +13,7 @@ use tollgate_procedures::builtin;
 use tollgate_schema::ddl;
 
 /// Returns the directories of all releases.
-fn releases() -> Vec<PathBuf> {
+pub(super) fn releases() -> Vec<PathBuf> {
     let paths = fs::read_dir(directory()).unwrap().map(|entry| entry.unwrap().path());
     let releases = Vec::from_iter(paths.filter(|path| path.join("builtin.sql").exists()));
     assert!(releases.iter().any(|release| release.ends_with("0.1.0")), "the first release is missing");

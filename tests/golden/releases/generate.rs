@@ -7,7 +7,7 @@
 //! The database is filled in three rounds, an hour apart. The first two end with a snapshot, which moves
 //! rows to data files. The third exists only in the write-ahead log, and has not been exported.
 
-use super::{CUSTOMERS, Database, directory};
+use super::{CUSTOMERS, Database, directory, simulate_reboot};
 use crate::support::{
     programs,
     security::{PASSWORD, add_user_with, administer},
@@ -47,7 +47,8 @@ const TABLES_ON_DISK: [&str; 7] = [
 #[ignore = "writes to the source tree; run it by name for a release"]
 fn write_release_fixture() {
     let release = directory().join(env!("CARGO_PKG_VERSION"));
-    assert!(!release.exists(), "{} exists; delete it only if that version is unpublished", release.display());
+    let is_written = release.join("builtin.sql").exists();
+    assert!(!is_written, "{} exists; delete it only if that version is unpublished", release.display());
 
     let mut database = Database::prepare(2);
     database.start(0);
@@ -71,9 +72,9 @@ fn write_release_fixture() {
     assert_eq!(database.exported_payments(), 16, "the last round must await its export");
     database.run("backup backup");
     database.server.kill();
-    database.simulate_reboot();
+    simulate_reboot(&database.server);
 
-    fs::create_dir(&release).unwrap();
+    fs::create_dir_all(&release).unwrap();
     fs::write(release.join("api-key"), api_key + "\n").unwrap();
     fs::write(release.join("builtin.sql"), builtin::tables::DDL).unwrap();
     for name in ["data", "backup", "lake"] {
@@ -146,7 +147,7 @@ fn flush(database: &Database, tables: &[&str]) {
 }
 
 /// Archives the directory `name`, without the files that only reserve disk space.
-fn archive(parent: &Path, name: &str, release: &Path) {
+pub(super) fn archive(parent: &Path, name: &str, release: &Path) {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.args(["--exclude=reserve", "--exclude=spare-*", "--file"])

@@ -1,12 +1,14 @@
 //! The databases that released versions wrote. Every later version must open them.
 //!
-//! Each directory that is named after a version holds a data directory, a backup and a Parquet export of one
-//! database. **Never change or regenerate the files of a published release.** If a test here fails, your
-//! change would break existing databases. See `docs/operations/upgrade.md`.
+//! Each directory that is named after a version holds a data directory, a backup and a Parquet export of a
+//! shop's database, and the files of a [`bank`]. **Never change or regenerate the files of a published
+//! release.** If a test here fails, your change would break existing databases. See
+//! `docs/operations/upgrade.md`.
 //!
 //! [`generate`] writes the files, and [`check`] reads them. The servers run with a shifted clock, so that the
 //! data has the same age in every run and does not expire.
 
+mod bank;
 mod check;
 mod generate;
 
@@ -46,6 +48,15 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/releases")
 }
 
+/// Replaces the recorded boot ID, so that the server takes a later time for downtime instead of a jump.
+fn simulate_reboot(server: &Server) {
+    let path = server.data_directory().join("clock.json");
+    if let Ok(text) = fs::read_to_string(&path) {
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+        fs::write(path, text.replace(boot_id.trim_end(), "an earlier boot")).unwrap();
+    }
+}
+
 /// A server with the configuration of the released databases.
 struct Database {
     server: Server,
@@ -81,18 +92,9 @@ impl Database {
     /// Starts the server as if its machine had booted `hours` after the database was created.
     fn start(&mut self, hours: i64) {
         self.started_s = CREATED_S + hours * HOUR_S;
-        self.simulate_reboot();
+        simulate_reboot(&self.server);
         faults::set_start_time(&self.server, self.started_s);
         self.server.restart();
-    }
-
-    /// Replaces the recorded boot ID, so that the server takes a later time for downtime instead of a jump.
-    fn simulate_reboot(&self) {
-        let path = self.path("data/clock.json");
-        if let Ok(text) = fs::read_to_string(&path) {
-            let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
-            fs::write(path, text.replace(boot_id.trim_end(), "an earlier boot")).unwrap();
-        }
     }
 
     fn get(&self, path: &str) -> Json {
