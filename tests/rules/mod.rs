@@ -20,6 +20,7 @@ mod messages;
 mod model_files;
 mod pull;
 mod scores;
+mod shared_tables;
 mod stream_columns;
 mod suggestions;
 mod times;

@@ -364,8 +364,11 @@ impl<'v> HistorySnapshot<'v> {
             if let Some(label) = label_in_row(table, row, label)
                 && let Some(id) = decision_id(row)
             {
-                let key = Labels::key(&id, &column_value(table, row, home));
-                labels.insert(key, &[event.canonical_label(&label).as_bytes()]);
+                let further = policy.shares_event_ids().then(|| policy.further_decision_id(&id));
+                for id in further.into_iter().chain([id]) {
+                    let key = Labels::key(&id, &column_value(table, row, home));
+                    labels.insert(key, &[event.canonical_label(&label).as_bytes()]);
+                }
             }
             Ok(())
         })?;

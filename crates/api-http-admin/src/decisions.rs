@@ -184,9 +184,10 @@ async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<
         .iter()
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
-    ids.extend(
-        registry.policies().iter().map(|policy| policy.event.decision_id_of_text(text)).chain(parse_id(text)),
-    );
+    for policy in registry.policies().iter() {
+        ids.extend(policy.decision_ids(policy.event.decision_id_of_text(text)));
+    }
+    ids.extend(parse_id(text));
     ids.sort_unstable();
     ids.dedup();
 

@@ -283,8 +283,19 @@ impl<'a> Events<'a> {
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
         };
 
-        let decision = self.policy.sources.system_tables.decision(self.store, &id)?;
-        Ok(decision.filter(has_same_key).map(|decision| (id, decision)))
+        let mut found = Vec::new();
+        for id in self.policy.decision_ids(id) {
+            let decision = self.policy.sources.system_tables.decision(self.store, &id)?;
+            found.extend(decision.filter(has_same_key).map(|decision| (id, decision)));
+        }
+
+        // If several policies have decided the event, each has its own row.
+        let action = self.column(row, ColumnSource::Output(OutputField::Action));
+        Ok(found.into_iter().max_by_key(|(_, decision)| {
+            let has_action =
+                matches!(&action, Some(Value::Varchar(text)) if *text == decision.evaluation.action);
+            (decision.at_us == self.time_of(row), has_action, decision.is_by(self.policy))
+        }))
     }
 
     /// Finds the decision for a row without an ID. This works only if the event time equals the decision

@@ -278,7 +278,8 @@ pub(crate) fn list(
 
 /// Interprets `text` as a decision ID and as an event ID.
 pub(crate) fn candidate_ids(policy: &Policy, text: &str) -> impl Iterator<Item = DecisionId> + use<> {
-    parse_id(text).into_iter().chain([policy.event.decision_id_of_text(text)])
+    let first = policy.event.decision_id_of_text(text);
+    parse_id(text).into_iter().chain([first, policy.further_decision_id(&first)])
 }
 
 /// Returns the partitions in which the search for a review starts.

@@ -350,7 +350,7 @@ impl SortedLog<'_> {
                 // A single-partition policy accepts the same ID for customers in different partitions.
                 let key = [event.id, trigger.is_local.then_some(event.home)];
                 let key = key.map(|value| Some(self.codec.value(&entry, value?).to_string()));
-                let (_, position, original) = match firsts.entry((event.table, key)) {
+                let (_, position, original) = match firsts.entry((entry.policy, key)) {
                     hash_map::Entry::Occupied(first) => first.into_mut(),
                     hash_map::Entry::Vacant(first) => {
                         first.insert((index, entry.position, bytes.to_vec()));

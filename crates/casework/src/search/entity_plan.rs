@@ -124,10 +124,12 @@ fn look_up(
 
         let id = event.id.and_then(|id| text(ColumnSource::Value(id))).map(|id| event.decision_id(&id));
         let id = id.or_else(|| parse_id(&text(ColumnSource::Output(OutputField::Id))?))?;
-        if let Some(decision) = partition.decision(&id) {
-            candidates.times.insert(DecisionRow(decision.row()).at());
+        for id in policy.decision_ids(id) {
+            if let Some(decision) = partition.decision(&id) {
+                candidates.times.insert(DecisionRow(decision.row()).at());
+            }
+            candidates.work += LOOKUP_WORK;
         }
-        candidates.work += LOOKUP_WORK;
     }
 
     Some(())

@@ -83,7 +83,10 @@ impl<'a> Decision<'a> {
         Some(match name {
             "event_id" => {
                 // The policy may have had another ID column, or none, at the time.
-                let id = text_of(&values[event.id?]).filter(|id| event.decision_id(id) == self.id)?;
+                let id = text_of(&values[event.id?]).filter(|id| {
+                    let first = event.decision_id(id);
+                    first == self.id || policy.further_decision_id(&first) == self.id
+                })?;
                 masked_text(&id, reader.masked.has_personal_id)
             }
             "entity" => Datum::text(&policy.sources.entities.first()?.name),

@@ -81,7 +81,9 @@ fn candidates<'a>(
         // Masked IDs can only be found by a scan.
         Some(("event_id", id)) => (!id.starts_with(STARS)).then(|| {
             let visible = viewer.readers().iter().filter(|reader| !reader.masked.has_personal_id);
-            visible.map(|reader| reader.policy.event.decision_id(id)).collect()
+            visible
+                .flat_map(|reader| reader.policy.decision_ids(reader.policy.event.decision_id(id)))
+                .collect()
         }),
         key => key.map(|(_, id)| parse_id(id).into_iter().collect()),
     };

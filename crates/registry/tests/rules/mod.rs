@@ -31,6 +31,7 @@ mod tiering;
 mod unflagged;
 
 mod shared_lists;
+mod shared_tables;
 mod verdicts;
 mod warnings;
 mod windows;

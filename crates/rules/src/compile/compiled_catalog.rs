@@ -40,7 +40,10 @@ impl CompiledCatalog {
 impl From<Arc<Catalog>> for CompiledCatalog {
     fn from(catalog: Arc<Catalog>) -> CompiledCatalog {
         let models = ModelSet::for_packs(&catalog.packs);
-        let packs = catalog.packs.iter().map(|pack| procedures(&catalog, pack)).collect();
+        let mut packs = Vec::from_iter(catalog.packs.iter().map(|pack| compile(&catalog, pack)));
+        link_writers(packs.iter_mut().flatten().flat_map(|pack| &mut pack.policies));
+
+        let packs = packs.into_iter().map(|pack| pack.map(with_procedures)).collect();
         CompiledCatalog { catalog, packs, models }
     }
 }
@@ -71,7 +74,25 @@ impl PackProcedures {
 
 /// Compiles a pack and builds the procedures of its policies.
 pub fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Diagnostic>> {
-    let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
+    let mut compiled = compile(catalog, pack)?;
+    link_writers(compiled.policies.iter_mut());
+    Ok(with_procedures(compiled))
+}
+
+/// Tells each policy which of the others use the event IDs of its table.
+fn link_writers<'a>(policies: impl Iterator<Item = &'a mut Policy>) {
+    let mut writers = Vec::from_iter(policies.filter(|policy| policy.event.id.is_some()));
+    let names =
+        Vec::from_iter(writers.iter().map(|policy| (policy.event.table, policy.id.full_name.clone())));
+
+    for policy in &mut writers {
+        let others =
+            names.iter().filter(|(table, name)| *table == policy.event.table && *name != policy.id.full_name);
+        policy.other_writers = others.map(|(_, name)| name.clone()).collect();
+    }
+}
+
+fn with_procedures(CompiledPack { policies, warnings, .. }: CompiledPack) -> PackProcedures {
     let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
     let standalone = policies.iter().filter(|policy| policy.stores_decisions());
     let procedures = standalone.flat_map(|policy| {
@@ -83,5 +104,5 @@ pub fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, V
     });
 
     let procedures = procedures.flatten().collect();
-    Ok(PackProcedures { policies, procedures, warnings })
+    PackProcedures { policies, procedures, warnings }
 }

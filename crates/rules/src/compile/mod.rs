@@ -376,6 +376,7 @@ impl PolicyCompiler<'_> {
             control: None,
             shadow: None,
             follow_ups: Vec::new(),
+            other_writers: Vec::new(),
             event: event.table,
         };
 

@@ -44,6 +44,13 @@ pub fn decision_id(table: &str, event: &str) -> DecisionId {
     *hash.finish().as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes")
 }
 
+/// Derives the ID of a policy's decision on an event whose regular ID, `first`, belongs to the decision of
+/// another policy on the same table. `policy` is a full name.
+pub fn further_decision_id(policy: &str, first: &DecisionId) -> DecisionId {
+    // A full name contains a dot, so it differs from every table name.
+    decision_id(policy, &hex(first))
+}
+
 /// Parses the output of [`hex`].
 pub fn parse_id(text: &str) -> Option<DecisionId> {
     if text.len() != 32 {

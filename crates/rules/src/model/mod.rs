@@ -44,7 +44,7 @@ pub use event_time::NEVER_US;
 pub(crate) use event_time::{TimeBounds, TimeMode, UNIT_HINT};
 pub use features::{ComputedOutput, Feature};
 pub(crate) use ids::push_hex;
-pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
+pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, further_decision_id, hex, parse_id};
 pub use import_defaults::{ImportDefaults, NumberFormat};
 pub use input::{Conversion, Input, InputBounds, InvalidOnError, OnError, UnknownFields};
 pub use json_message::json_message;

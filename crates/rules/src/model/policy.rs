@@ -4,7 +4,7 @@ use super::{
     control_group::ControlGroup,
     counters::PolicyStats,
     event::EventTable,
-    ids::PolicyId,
+    ids::{DecisionId, PolicyId, further_decision_id},
     import_defaults::ImportDefaults,
     logic::RuleLogic,
     outputs::Outputs,
@@ -39,9 +39,29 @@ pub struct Policy {
     pub shadow: Option<Box<Policy>>,
     /// Rules that run some time after the decision.
     pub follow_ups: Vec<FollowUp>,
+    /// The full names of the other policies that store events with IDs in the same table.
+    pub(crate) other_writers: Vec<String>,
 }
 
 impl Policy {
+    /// Returns whether another policy can decide an event with the same ID.
+    #[inline]
+    pub fn shares_event_ids(&self) -> bool {
+        !self.other_writers.is_empty()
+    }
+
+    /// Returns the ID of this policy's decision on an event that another policy has decided first.
+    pub fn further_decision_id(&self, first: &DecisionId) -> DecisionId {
+        further_decision_id(&self.id.full_name, first)
+    }
+
+    /// Returns the IDs that any policy's decision on an event can have, given the ID of the first one.
+    pub fn decision_ids(&self, first: DecisionId) -> impl Iterator<Item = DecisionId> {
+        let own = self.shares_event_ids().then_some(&self.id.full_name);
+        let writers = own.into_iter().chain(&self.other_writers);
+        std::iter::once(first).chain(writers.map(move |policy| further_decision_id(policy, &first)))
+    }
+
     pub fn has_follow_ups(&self) -> bool {
         !self.follow_ups.is_empty()
     }

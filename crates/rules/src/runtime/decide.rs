@@ -11,6 +11,7 @@ use super::{
     inputs::{StoreInputs, Stores},
     journal, late_events,
     output_rows::{self, OtherColumns},
+    retries::{self, Precedent},
     side_effects,
     stored_decision::{DecisionExtras, IdentifiedDecision, ShadowEvaluation, StoredDecision},
     suppression,
@@ -161,9 +162,12 @@ pub(super) fn decide<'p, T>(
     let home = home_partition(&policy.event, &partitions, &event)?;
 
     // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
-    if let Some(earlier) = check_retry(policy, &partitions, home, &event, queued_us.unwrap_or(now_us))? {
-        return Ok(respond(&earlier, true, &mut buffers.text));
-    }
+    let is_further = match retries::check(policy, &partitions, home, &mut event, queued_us.unwrap_or(now_us))?
+    {
+        Precedent::Retry(earlier) => return Ok(respond(&earlier, true, &mut buffers.text)),
+        Precedent::OtherPolicy => true,
+        Precedent::None => false,
+    };
 
     event_parameters::resolve_time(&policy.event, &mut event, queued_us, now_us)?;
     let id = event.id.or_else(|| policy.event.result_columns.is_none().then(|| new_id(policy, tx, home)));
@@ -189,7 +193,9 @@ pub(super) fn decide<'p, T>(
         control_group::draw(policy, control, &mut partitions, home, &mut decision, &hits)?;
     }
 
-    let result = unflagged::record(policy, partitions.store_mut(home), &decision)?;
+    // A row leads only to the first decision on its event ID, so a further one must be stored.
+    let result =
+        if is_further { None } else { unflagged::record(policy, partitions.store_mut(home), &decision)? };
     let mut decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };
     if result.is_some() && needs_id {
         decided.decision.extras.reference = Some(unflagged::reference(policy, &decided.decision));
@@ -200,7 +206,8 @@ pub(super) fn decide<'p, T>(
     }
 
     let columns = OtherColumns { given: row, result };
-    persist(policy, &mut partitions, home, &decided, &hits, columns, &mut buffers.text)?;
+    persist(policy, &mut partitions, home, &decided, &hits, columns, &mut buffers.text)
+        .map_err(|abort| if is_further { retries::explain_duplicate(policy, abort) } else { abort })?;
     if policy.has_follow_ups() && refusal.is_none() {
         // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
         let arrival_us = queued_us.and_then(|queued_us| backlog_time(queued_us, now_us)).unwrap_or(now_us);
@@ -238,84 +245,6 @@ fn new_id(policy: &Policy, tx: &mut AnyTx<'_, '_>, home: usize) -> DecisionId {
 
     policy.prefetch_decision(Partitions::of(tx, &policy.sources).store(home), &id);
     id
-}
-
-/// Returns the earlier decision if the event is a retry. Fails if a different event has its ID.
-#[inline]
-pub(super) fn check_retry(
-    policy: &Policy,
-    partitions: &Partitions<'_, '_>,
-    home: usize,
-    event: &Event,
-    arrival_us: i64,
-) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let Some((id, position)) = event.id.zip(policy.event.id) else { return Ok(None) };
-    let candidates = decision_ids::locate(policy, partitions, &id);
-    if candidates.is_empty() {
-        return Ok(None);
-    }
-
-    let find = |partition: usize| {
-        let store = partitions.store(partition);
-        match policy.decision_row(store, &id) {
-            Some(row) => Some(StoredDecision::from_row(row, store).map(StoredDecision::into_owned)),
-            None => unflagged::find_by_event_id(policy, store, &event.values[position]).transpose(),
-        }
-    };
-
-    // A retry has the same key, so it is found at home without involving another partition.
-    let mut found = find(home);
-    if found.is_none() && policy.checks_ids_globally() {
-        found = partitions.require(candidates).iter().map(usize::from).find_map(find);
-    }
-
-    let Some(earlier) = found.transpose()? else { return Ok(None) };
-    let decision = previous_decision(&policy.event, event, earlier, arrival_us)?;
-    Ok(Some(Box::new(IdentifiedDecision { id, decision })))
-}
-
-fn previous_decision(
-    event_table: &EventTable,
-    event: &Event,
-    mut stored: StoredDecision<'static>,
-    now_us: i64,
-) -> Result<StoredDecision<'static>, Abort> {
-    let values = stored.event_for(event_table);
-
-    let parameter_count = event_table.parameters.len();
-    let differs = |position: &usize| {
-        // An omitted timestamp defaults to the current time, so it differs on every retry.
-        let is_now = || event.values[*position] == Value::Timestamp(now_us);
-        values.get(*position) != event.values.get(*position)
-                // Ignore columns that were added after the original call.
-                && stored.has_column(event_table, *position)
-                && !(event_table.now_values.contains(position) && is_now())
-                // A new exchange rate must not turn a retry into a different event.
-                && event_table.assignment(*position).is_none_or(|assignment| !assignment.is_redundant)
-                // The stored time may be the arrival time instead of the one that was sent.
-                && (*position != event_table.time || event_table.uses_caller_time())
-    };
-
-    if let Some(position) = (0..parameter_count).find(differs) {
-        let name = &event_table.names[position];
-        let id = event_table.id.expect("the event has an ID column");
-        let id_name = &event_table.names[id];
-        let id = &event.values[id];
-
-        return Err(Abort::user(format!(
-            "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
-        )));
-    }
-
-    if stored.extras.import.is_some() {
-        return Err(Abort::user(
-            "this event was imported, so it has no decision; use a backtest to evaluate it",
-        ));
-    }
-
-    // Response fields refer to the event's values by their position in the current layout.
-    stored.event = values;
-    Ok(stored)
 }
 
 #[inline(always)]

@@ -6,6 +6,7 @@ use super::{
     decide,
     evaluation::Positions,
     inputs::Stores,
+    retries::{self, Precedent},
     stored_decision::{IdentifiedDecision, StoredDecision},
     system_tables::Partitions,
 };
@@ -39,10 +40,13 @@ impl Trigger {
 /// Builds the dry-run counterpart of a policy's `decision` procedure.
 pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure {
     let name = policy.trigger.dry_run_procedure();
-    let (kind, code) = decide::procedure_code(policy, |policy, mut tx, event, _, results| {
+    let (kind, code) = decide::procedure_code(policy, |policy, mut tx, mut event, _, results| {
         let partitions = Partitions::of(&mut tx, &policy.sources);
         let home = decide::home_partition(&policy.event, &partitions, &event)?;
-        let stored = decide::check_retry(policy, &partitions, home, &event, partitions.now_us)?;
+        let stored = match retries::check(policy, &partitions, home, &mut event, partitions.now_us)? {
+            Precedent::Retry(stored) => Some(stored),
+            Precedent::None | Precedent::OtherPolicy => None,
+        };
         respond(policy, partitions.stores_for(home, &partitions.held_stores()), event, stored, results)
     });
 

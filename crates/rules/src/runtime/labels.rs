@@ -104,7 +104,11 @@ impl EventLabel {
     fn locate(&self, policy: &Policy, partitions: &Partitions<'_, '_>) -> Result<PartitionSet, Abort> {
         Ok(match self.parse_key(policy)? {
             Some(key) => PartitionSet::one(partitions.index_of(&key) as u16),
-            None => decision_ids::locate(policy, partitions, &policy.event.decision_id_of_text(&self.id)),
+            None => {
+                let ids = policy.decision_ids(policy.event.decision_id_of_text(&self.id));
+                let homes = ids.map(|id| decision_ids::locate(policy, partitions, &id));
+                homes.fold(PartitionSet::EMPTY, PartitionSet::union)
+            }
         })
     }
 }
@@ -183,7 +187,8 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
         return None;
     }
 
-    let ids = call.labels.iter().map(|label| policy.event.decision_id_of_text(&label.id));
+    let ids =
+        call.labels.iter().flat_map(|label| policy.decision_ids(policy.event.decision_id_of_text(&label.id)));
 
     // Without an ID table, only keys can narrow the search.
     let all_have_keys = call.labels.iter().all(|label| label.key.is_some());
@@ -278,7 +283,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
     let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
     Some(procedure.bounded().with_footprint(move |ring, parameters| {
         let event = String::from_parameter(&ParamReader::new(parameters).ok()?.next()?.ok()?).ok()?;
-        decision_ids::footprint(&routed, ring, [routed.event.decision_id_of_text(&event)])
+        decision_ids::footprint(&routed, ring, routed.decision_ids(routed.event.decision_id_of_text(&event)))
     }))
 }
 
@@ -352,6 +357,11 @@ fn apply_label(
         }
     }
 
+    // Another policy may have decided the event of another customer under the same ID.
+    if found.iter().any(|(_, known, _)| known.decision.is_by(policy)) && policy.shares_event_ids() {
+        found.retain(|(_, known, _)| known.decision.is_by(policy));
+    }
+
     if found.len() > 1 && label.label.is_some() {
         return Ok(LabelOutcome::Ambiguous);
     }
@@ -384,6 +394,11 @@ fn find_decision(
         Ok(known.map(|known| (known, None)))
     };
 
+    let own_id = policy.own_decision_id(store, *id);
+    if own_id != *id {
+        return stored(&own_id);
+    }
+
     let rows = policy.event.result_columns.and_then(|_| EventRows::new(policy, store.catalog()));
     let Some(rows) = rows else { return stored(id) };
     let Some(row) = rows.find_by_text(store, text) else { return stored(id) };
@@ -409,8 +424,57 @@ pub fn label_in(
     label_event(policy, partitions, (partition, &known), column, label, None)
 }
 
-/// Labels an event and applies the side effects. Returns whether the event's row exists.
+/// Labels an event with all decisions that the table's policies have made on it. Returns whether the row of
+/// the `known` decision exists.
 fn label_event(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    (home, known): (usize, &IdentifiedDecision<'_>),
+    column: usize,
+    label: Option<&str>,
+    known_us: Option<i64>,
+) -> Result<bool, Abort> {
+    for other in other_decisions(policy, partitions, home, known)? {
+        label_decision(policy, partitions, (home, &other), column, label, known_us)?;
+    }
+
+    label_decision(policy, partitions, (home, known), column, label, known_us)
+}
+
+/// Returns the other decisions on an event with the same ID and key, and stores any that only a row records.
+fn other_decisions(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    home: usize,
+    known: &IdentifiedDecision<'_>,
+) -> Result<Vec<IdentifiedDecision<'static>>, Abort> {
+    let Some(position) = policy.event.id.filter(|_| policy.shares_event_ids()) else { return Ok(Vec::new()) };
+    let event = &known.decision.event;
+    let first = policy.event.decision_id(&event[position].to_string());
+    let is_same = |other: &StoredDecision<'_>| {
+        [position, policy.home()].iter().all(|value| other.event[*value] == event[*value])
+    };
+
+    let store = partitions.store(home);
+    if let Some(rows) = EventRows::new(policy, store.catalog())
+        && let Some(row) = rows.find_by_event_id(store, &event[position])
+        && let Some(decision) = rows.decision(row.as_ref(), store)?.filter(is_same)
+    {
+        let unstored = IdentifiedDecision { id: first, decision: decision.into_owned() };
+        unflagged::store_decision(policy, partitions, home, row, &unstored)?;
+    }
+
+    let mut others = Vec::new();
+    for id in policy.decision_ids(first).filter(|id| *id != known.id) {
+        let other = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
+        others.extend(other.filter(|other| is_same(&other.decision)));
+    }
+
+    Ok(others)
+}
+
+/// Labels the row of one decision and applies the side effects. Returns whether that row exists.
+fn label_decision(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     (home, known): (usize, &IdentifiedDecision<'_>),
@@ -495,7 +559,9 @@ pub fn log_label(
     let store = partitions.store(home);
     let now_us = partitions.now_us;
     let name = &*policy.event.column_names[column];
-    let Some(row) = event_row(&policy.event, store, decision)? else { return Ok(None) };
+    let Some(row) = row_to_label(policy, store, decision, column, record.label.as_deref())? else {
+        return Ok(None);
+    };
 
     let table = store.catalog().table(policy.event.table);
     let labeled = with_label(table, row.as_ref(), column, record.label.as_deref(), now_us)?;
@@ -583,15 +649,15 @@ fn relabel(
 ) -> Result<Option<bool>, Abort> {
     let event = &policy.event;
     let store = partitions.store_mut(home);
+    let row = row_to_label(policy, store, decision, column, label)?;
     let indexer = policy.sources.system_tables.table_id(TollgateIndexer::ID);
     if event.label != Some(column) || indexer == TableId::MAX || store.count(indexer) == 0 {
-        return write_label(event, store, decision, column, label);
+        return write_to_row(event, store, row, decision, column, label);
     }
 
     let table = store.catalog().table(event.table);
-    let row = event_row(event, store, decision)?;
-    let old = row.and_then(|row| label_in_row(table, row.as_ref(), column));
-    let has_changed = write_label(event, store, decision, column, label)?;
+    let old = row.as_ref().and_then(|row| label_in_row(table, row.as_ref(), column));
+    let has_changed = write_to_row(event, store, row, decision, column, label)?;
     let mut tx = partitions.at(home);
     let at = decision.decided_us;
 
@@ -613,7 +679,19 @@ pub fn write_label(
     column: usize,
     label: Option<&str>,
 ) -> Result<Option<bool>, Abort> {
-    let Some(old) = event_row(event_table, store, decision)? else { return Ok(None) };
+    let row = event_row(event_table, store, decision)?;
+    write_to_row(event_table, store, row, decision, column, label)
+}
+
+fn write_to_row(
+    event_table: &EventTable,
+    store: &mut Store,
+    row: Option<RowBuf>,
+    decision: &StoredDecision<'_>,
+    column: usize,
+    label: Option<&str>,
+) -> Result<Option<bool>, Abort> {
+    let Some(old) = row else { return Ok(None) };
     let table = store.catalog().table(event_table.table);
     let new = with_label(table, old.as_ref(), column, label, decision.decided_us)?;
     if new == old {
@@ -623,6 +701,34 @@ pub fn write_label(
     let change = RowChange { old, new: Some(new) };
     store.without_edit_tracking(|store| dynamic::change_rows(store, event_table.table, &[change]))?;
     Ok(Some(true))
+}
+
+/// Like [`event_row`], but prefers a row that lacks the label. Several policies can store an event with the
+/// same key, time and ID, and each of their decisions must label another row.
+fn row_to_label(
+    policy: &Policy,
+    store: &Store,
+    decision: &StoredDecision<'_>,
+    column: usize,
+    label: Option<&str>,
+) -> Result<Option<RowBuf>, Abort> {
+    let event = &policy.event;
+    let Some(id) = event.id.filter(|_| policy.shares_event_ids()) else {
+        return event_row(event, store, decision);
+    };
+
+    let table = store.catalog().table(event.table);
+    let lacks_label = |row: RowRef<'_>| {
+        event
+            .column_of(id)
+            .is_some_and(|column| record::column_value(table, row, column) == decision.event[id])
+            && with_label(table, row, column, label, decision.decided_us).is_ok_and(|new| new != row.to_buf())
+    };
+
+    match find_row(event, store, &decision.event, Some(decision.at_us), lacks_label)? {
+        None => event_row(event, store, decision),
+        found => Ok(found),
+    }
 }
 
 /// Returns the event's row, if it still exists.

@@ -73,6 +73,7 @@ pub(crate) fn later_decisions(
     for (index, &row) in newer.iter().take(DECISIONS_MAX).enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let id = policy.event.decision_id(&text_of(&id).unwrap_or_default());
+        let id = policy.own_decision_id(store, id);
         let Some(decided) = system_tables::decision_in(&policy.event, &policy.sources, store, &id)? else {
             continue;
         };

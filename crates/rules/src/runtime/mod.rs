@@ -33,6 +33,7 @@ mod overflow;
 pub mod ownership;
 pub mod precedence;
 pub mod retention;
+mod retries;
 pub mod routing;
 mod scan_limit;
 pub mod schedules;

@@ -59,6 +59,10 @@ impl Policy {
                     }
                     None => footprint.add_in(home, id),
                 }
+
+                if self.shares_event_ids() && routing.decision_ids.is_some() {
+                    footprint.add_bytes(ring, &self.further_decision_id(&id));
+                }
             }
 
             footprint.event = Some(RoutedEvent { home, decision_id: event.id.filter(|_| is_final), lookups });

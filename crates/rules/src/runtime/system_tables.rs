@@ -81,6 +81,12 @@ impl Policy {
         )?)
     }
 
+    /// Returns the further ID of an event if `store` has such a decision of this policy, and otherwise `first`.
+    pub(super) fn own_decision_id(&self, store: &Store, first: DecisionId) -> DecisionId {
+        let further = self.shares_event_ids().then(|| self.further_decision_id(&first));
+        further.filter(|id| self.decision_row(store, id).is_some()).unwrap_or(first)
+    }
+
     /// Looks up a decision on an event of the policy's table.
     pub(crate) fn decision_row<'s>(&self, store: &'s Store, id: &DecisionId) -> Option<DecisionRow<'s>> {
         find_by_id(store, self.sources.records.decisions, id).map(DecisionRow)
