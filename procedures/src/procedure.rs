@@ -87,6 +87,8 @@ pub struct Procedure {
     pub policies: Vec<String>,
     /// The policies that a PL/pgSQL procedure calls. Unlike those above, they are already linked.
     pub linked_policies: Vec<String>,
+    /// The policy and the number of positional arguments of each call in a PL/pgSQL procedure.
+    pub positional_arguments: Vec<(String, usize)>,
     /// See [`Procedure::with_footprint`].
     pub footprint: Option<FootprintCode>,
     pub code: Code,
@@ -115,6 +117,7 @@ impl Procedure {
             rules: Vec::new(),
             policies: Vec::new(),
             linked_policies: Vec::new(),
+            positional_arguments: Vec::new(),
             footprint: None,
             code,
         }

@@ -17,6 +17,7 @@ use tollgate_node::{
     runtime::{disk_tier::DiskTierStats, watchdog::LongCall},
 };
 use tollgate_rules::deploy::deployments::DeploymentProgress;
+use tollgate_rules::deploy::mistakes::PackFault;
 use tollgate_services::status::{
     calls::{CallStatus, ProcedureStatus, RecentLatency},
     capacity::{CapacityStatus, Projection},
@@ -49,6 +50,7 @@ const SELECTORS: [&str; 8] =
 /// The sections of `/api/v1/status` that this command uses.
 #[derive(Default, Deserialize)]
 struct Report {
+    service: ServiceReport,
     cluster: Option<ClusterReport>,
     cell: Option<CellStatus>,
     calls: CallStatus,
@@ -61,6 +63,12 @@ struct Report {
     ports: PortsStatus,
     process: ProcessStatus,
     machine: MachineStatus,
+}
+
+#[derive(Default, Deserialize)]
+struct ServiceReport {
+    #[serde(default)]
+    pack_errors: Vec<PackFault>,
 }
 
 impl Status {
@@ -83,6 +91,9 @@ impl Status {
                         cell(name),
                         layout.map.len()
                     ))?;
+                }
+                for error in &report.service.pack_errors {
+                    print_line(&cell(&error.to_string()))?;
                 }
                 for pending in &report.deployments {
                     print_line(&super::rules::pending::text(pending))?;
@@ -119,6 +130,7 @@ fn add_statistics(line: &mut Map<String, Json>, node: &ServerAddress, host_id: i
     line.insert("disk_tier".to_string(), json!(report.disk_tier));
     line.insert("capacity".to_string(), json!(report.capacity));
     line.insert("deployments".to_string(), json!(report.deployments));
+    line.insert("pack_errors".to_string(), json!(report.service.pack_errors));
     line.insert("imports".to_string(), json!(report.imports));
     line.insert("storage".to_string(), json!({ "tables": report.storage.tables }));
 

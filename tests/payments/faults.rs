@@ -209,6 +209,9 @@ impl Database {
 
         self.kill_during(killed, &path, &body);
         succeed(&self.addresses, &path, &body);
+        if let Some(sql) = self.versions.cutting_statement(version) {
+            succeed(&self.addresses, "/api/v1/sql", &json!({ "sql": sql }));
+        }
 
         self.version = version;
         self.deployments.push(Call { request: Request::Deploy, sent_us, reply: Some((now_us(), version)) });

@@ -42,6 +42,16 @@ impl Versions {
         self.unit_seconds * if version % 3 == 2 { 2 } else { 4 }
     }
 
+    /// Returns the statement to run after deploying a version whose TTL is too short for a pack to declare.
+    pub(crate) fn cutting_statement(self, version: i64) -> Option<String> {
+        let seconds = self.ttl_seconds(version);
+        (seconds < self.window_seconds()).then(|| {
+            format!(
+                "ALTER TABLE pays ALTER USING TTL {seconds} SECONDS ON COLUMN at CUT WINDOWS OF '{PACK}.pay'"
+            )
+        })
+    }
+
     /// Returns the files of a version. Its response is the sum of the version and all features.
     pub(crate) fn files(self, version: i64) -> Vec<(String, String)> {
         let mut indexes = String::new();
@@ -61,7 +71,7 @@ impl Versions {
 
         let columns = ENTITIES.map(|key| FEATURES.map(|(name, _)| format!("{key}_{name} BIGINT DEFAULT 0")));
         let columns = columns.as_flattened().join(", ");
-        let ttl_seconds = self.ttl_seconds(version);
+        let ttl_seconds = self.ttl_seconds(version).max(self.window_seconds());
         let schema = format!(
             "CREATE TABLE pays (id BIGINT NOT NULL, card BIGINT NOT NULL, device BIGINT NOT NULL,
                 merchant BIGINT NOT NULL, ip BIGINT NOT NULL, note VARCHAR(4000 BYTES) NOT NULL,

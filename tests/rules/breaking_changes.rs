@@ -1,7 +1,7 @@
 //! Changes that delete or orphan stored data must be confirmed.
 
 use super::{deploy, deploy_ok, write_pack};
-use crate::support::{Server, Settings};
+use crate::support::{Server, Settings, http};
 use serde_json::json;
 use std::{collections::BTreeMap, fs};
 
@@ -44,6 +44,27 @@ fn deployment_requires_confirmation() {
         }
         assert_eq!(reply.status, 200, "{}", reply.body);
     }
+}
+
+#[test]
+fn health_names_a_pack_whose_window_an_operator_has_cut() {
+    let mut server = Server::with(&Settings::default());
+    let policy = POLICY.replace("payer.heat > 0", "payer.pays.within(\"7d\").size() > 3");
+    deploy_ok(&server, "shop", &[FILES[0], ("pay.toml", &policy)], None);
+
+    let refused = server.http_sql("ALTER TABLE pays ALTER USING TTL 2 DAYS ON COLUMN at").json();
+    let message = refused["error"]["message"].as_str().unwrap();
+    let reply = server.http_sql(message.split_once("run: ").unwrap().1);
+    assert_eq!(reply.status, 200, "{}", reply.body);
+
+    server.kill();
+    server.restart();
+    let health = http::get(server.http, "/api/v1/health").unwrap().json();
+    assert!(health["deciding"] == true && health["pack_errors"][0]["pack"] == "shop", "{health}");
+
+    let output = server.command(&["status", "--url", &server.http.to_string()]).output().unwrap();
+    let expected = "pack shop has an error at pay.toml:6: `payer.pays.within(\"7d\").size()` looks back";
+    assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
 }
 
 #[test]

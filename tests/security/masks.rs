@@ -6,7 +6,7 @@ use crate::support::line;
 const SCHEMA: &str = "
     CREATE TABLE orders (customer BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,
         email VARCHAR(40) PERSONAL, pan VARCHAR(19) PERSONAL, cents BIGINT NOT NULL, action VARCHAR(8) NOT NULL,
-        reasons VARCHAR(200), severity VARCHAR(40));
+        reasons VARCHAR(200) PERSONAL, severity VARCHAR(40) PERSONAL);
     PARTITION TABLE orders ON COLUMN customer;
     CREATE INDEX orders_of_customer ON orders (customer, at);
     CREATE INDEX orders_of_email ON orders (email, at);
@@ -42,9 +42,6 @@ fn shop() -> Server {
     administer(&server, "POST", "/api/v1/packs/shop", &pack);
 
     let order = json!({ "customer": 7, "at": "2026-03-02 10:00:00", "id": "o1", "email": EMAIL, "pan": PAN, "cents": 777 });
-    let checked = administer(&server, "POST", "/api/v1/packs/shop/check", &pack);
-    assert!(checked["findings"].to_string().contains("ORDERS.REASONS stores it unmasked"), "{checked}");
-
     administer(&server, "POST", "/api/v1/orders", &order);
     run_sql(&server, &format!("INSERT INTO letters VALUES ('{EMAIL}', 777)"));
     let grants = ["SQL", "STREAMREAD", "REVIEW", "PERSONAL"];

@@ -62,6 +62,7 @@ fn deploy(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     let mut builds = Builds::read(stores);
     builds.inline_rows_max = 0;
     if builds.pending.is_empty() && operation % DEPLOY_EVERY != 0 {
+        cut_windows(stores, version, now_us)?;
         return Ok(version);
     }
 
@@ -76,6 +77,20 @@ fn deploy(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     }
 
     Ok(active_version(stores[0]))
+}
+
+/// Shortens the TTL as an operator would, if the version calls for it and that has yet to happen.
+fn cut_windows(stores: &mut [&mut Store], version: i64, now_us: i64) -> Result<(), Abort> {
+    let Some(statement) = VERSIONS.cutting_statement(version) else { return Ok(()) };
+    let registry = Registry::new().bind(stores[0].catalog().clone());
+    if registry.pack_faults().is_empty() {
+        SchemaChange::by_ddl(&registry, statement.as_str(), now_us)
+            .expect("valid statement")
+            .0
+            .run(stores)?;
+    }
+
+    Ok(())
 }
 
 /// Chooses the operation that will have this number.

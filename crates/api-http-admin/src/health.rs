@@ -11,7 +11,7 @@ use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::runtime::{
     recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall,
 };
-use tollgate_rules::model::iso;
+use tollgate_rules::{deploy::mistakes::PackFault, model::iso};
 use tollgate_services::status::service::{ServiceState, ServiceStatus};
 use tollgate_sys::clock;
 use utoipa::ToSchema;
@@ -41,6 +41,9 @@ pub struct Health {
     /// Calls that have blocked their partitions for at least one second.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub long_calls: Vec<LongCall>,
+    /// The errors in deployed packs, whose rules keep running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pack_errors: Vec<PackFault>,
     /// Absent during recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeDiscovery>,
@@ -97,7 +100,15 @@ pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
     )
 )]
 async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
-    let service = ServiceStatus::gather(&context.status.health);
+    let mut service = ServiceStatus::gather(&context.status.health);
+
+    // Anyone can call this route, and a message would show them which limit does not hold.
+    if !context.rules.security.is_auth_disabled() {
+        for error in &mut service.pack_errors {
+            error.message = None;
+        }
+    }
+
     let is_serving = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,
@@ -113,6 +124,7 @@ async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Js
         clock_warning: service.clock.warning(),
         recovery: None,
         long_calls: service.long_calls,
+        pack_errors: service.pack_errors,
         node: Some(NodeDiscovery {
             instance: context.identity.instance,
             host_id: context.identity.host_id(),
@@ -142,6 +154,7 @@ pub(crate) async fn show_recovering(
         clock_warning: None,
         recovery: Some(Recovery { applied_bytes, total_bytes }),
         long_calls: Vec::new(),
+        pack_errors: Vec::new(),
         node: None,
     };
 

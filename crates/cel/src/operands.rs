@@ -1,6 +1,9 @@
 //! Static analysis of a program's operands. Callers use it to bound inputs that could overflow and to report
 //! likely mistakes.
 
+mod lookbacks;
+mod null_labels;
+
 use crate::{
     code::{Aggregate, Code, ColumnLocation, LEVELS_MAX, Node, NodeId, Reducer, reachable},
     evaluate::{NoValue, Scope},

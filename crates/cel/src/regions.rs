@@ -114,17 +114,15 @@ impl Regions<'_> {
         Regions { program, conditions: analyzed, lower_bounds }
     }
 
-    /// Returns the reason a condition is never true, or `None` if it may be satisfiable.
-    pub fn contradiction(&self, index: usize) -> Option<String> {
-        let condition = &self.conditions[index];
-        if !condition.regions.is_empty() {
-            return None;
-        }
+    /// Returns whether a condition is known to be never true.
+    pub fn is_empty(&self, index: usize) -> bool {
+        self.conditions[index].regions.is_empty()
+    }
 
-        Some(match condition.contradiction {
-            Some(value) => format!("the constraints on `{}` contradict each other", self.source_text(value)),
-            None => "its condition is always false".to_owned(),
-        })
+    /// Returns the source text of a value whose conflicting constraints keep a condition from being true.
+    pub fn contradiction(&self, index: usize) -> Option<String> {
+        let value = self.conditions[index].contradiction.filter(|_| self.is_empty(index))?;
+        Some(self.source_text(value))
     }
 
     /// Returns the first earlier condition that matches the same events.

@@ -51,6 +51,8 @@ pub struct Program {
     pub personal_reads: PersonalReads,
     /// The unmodified parameters that are the partition keys of all its SQL, or `None` if it has others.
     pub key_parameters: Option<BTreeSet<usize>>,
+    /// The routine ID and the number of positional arguments of each call.
+    pub positional_arguments: Vec<(usize, usize)>,
     pub(crate) name: String,
     pub(crate) defaults: Vec<(Target, Value)>,
     pub(crate) body: Vec<Statement>,

@@ -35,7 +35,10 @@ use tollgate_procedures::{
 use tollgate_rules::{
     CompiledCatalog, PackError, PackProcedures, Policies, Policy, ProcedureFactory,
     compile::{pack_schema, routing::event_tables},
-    deploy::conflicts::Conflict,
+    deploy::{
+        conflicts::Conflict,
+        mistakes::{self, PackFault},
+    },
     event_reader::{EventReader, EventReaders},
     formats::{
         prepare,
@@ -314,6 +317,7 @@ pub struct Registry {
     warnings: Vec<String>,
     /// Warnings from compiling the stored packs.
     pack_warnings: Vec<String>,
+    pack_faults: Vec<PackFault>,
     lacks_compiled_schemas: bool,
 }
 
@@ -368,6 +372,7 @@ impl Registry {
             tasks: Arc::default(),
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
+            pack_faults: Vec::new(),
             lacks_compiled_schemas: false,
         }
     }
@@ -795,6 +800,7 @@ impl Registry {
             }
         }
 
+        self.pack_faults = mistakes::faults(catalog).collect();
         self.policies = catalog.policies();
         self.share_key_id();
         self.models = catalog.models().clone();
@@ -984,6 +990,11 @@ impl Registry {
     /// Returns the compiler warnings for the stored packs. Each line names its pack.
     pub fn pack_warnings(&self) -> &[String] {
         &self.pack_warnings
+    }
+
+    /// Returns the errors that would keep the stored packs from being deployed again.
+    pub fn pack_faults(&self) -> &[PackFault] {
+        &self.pack_faults
     }
 
     #[inline]

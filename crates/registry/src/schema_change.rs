@@ -22,7 +22,7 @@ use tollgate_rules::{
     deploy::{
         conflicts,
         deployments::{self, Deployment, DeploymentKind},
-        path_conflicts,
+        mistakes, path_conflicts,
     },
     model::{ListUse, Ruleset},
     runtime::{backfill, holders, lists, orphans, retention},
@@ -126,6 +126,8 @@ impl SchemaChange {
 
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
         conflicts::check_change(&change.before, &change.after)?;
+        conflicts::check_mistakes(&change.after, |pack| has_new_rules(&change.before, pack))?;
+        change.check_unchanged_packs(&ddl::accepted_cuts(text))?;
         Ok((change, warnings))
     }
 
@@ -148,11 +150,20 @@ impl SchemaChange {
         };
 
         conflicts::check_mistakes(&change.after, |other| other.name == pack.name)?;
+        change.check_unchanged_packs(&[])?;
         Ok((change, warnings))
+    }
+
+    /// Rejects a change that keeps the rules of other packs from working as written. `accepted_cuts` holds the
+    /// tables and policies that a `CUT WINDOWS OF` clause names.
+    fn check_unchanged_packs(&self, accepted_cuts: &[(String, String)]) -> Result<(), SchemaChangeError> {
+        mistakes::check_unchanged(&self.before, &self.after)?;
+        mistakes::check_ttls(&self.before, &self.after, accepted_cuts).map_err(SchemaChangeError::Declaration)
     }
 
     /// Plans a deployment of only the rules, as used by a rollback. Tables are left unchanged, because the
     /// older version of the pack may declare a shorter TTL, and applying that TTL would delete rows.
+    /// Mistakes are tolerated, because a rollback can be urgent.
     pub fn by_rules(
         registry: &Registry,
         pack: &PackDef,
@@ -184,7 +195,7 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
         let change = SchemaChange::by_attachments(registry, &shadow::with_shadow(active, files), now_us)?;
-        conflicts::check_shadow(&change.after, &active.name)?;
+        mistakes::check_shadow(&change.after, &active.name)?;
         Ok(change)
     }
 
@@ -286,6 +297,7 @@ impl SchemaChange {
         } else {
             CompiledCatalog::from(before.clone()).policies()
         };
+        registry.check_positional_calls(&before, &policies_before, &after)?;
 
         Ok(SchemaChange {
             before,
@@ -399,6 +411,13 @@ impl SchemaChange {
     pub fn after(&self) -> &CompiledCatalog {
         &self.after
     }
+}
+
+/// Returns whether the rules of a pack differ from those that `before` stores.
+fn has_new_rules(before: &Catalog, pack: &PackDef) -> bool {
+    // Comparing files is much faster than hashing them.
+    !before.packs.contains(pack)
+        && before.packs.iter().all(|known| tollgate_rules::ruleset(known) != tollgate_rules::ruleset(pack))
 }
 
 /// Checks that roles have valid permissions and that new tasks name suitable procedures.

@@ -62,6 +62,9 @@ pub(crate) fn compile(
     let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
     let signature = program.signature.clone();
     let read_only = program.written_tables.is_empty() && callees.is_empty();
+    let calls = program.positional_arguments.iter();
+    let positional_arguments =
+        calls.map(|&(callee, count)| (linked_policies[callee].clone(), count)).collect();
     let mut personal_reads = program.personal_reads.clone();
     for callee in &callees {
         personal_reads.merge(callee.personal_reads(catalog));
@@ -93,6 +96,7 @@ pub(crate) fn compile(
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
     procedure.linked_policies = linked_policies;
+    procedure.positional_arguments = positional_arguments;
     procedure.personal_reads = Some(personal_reads);
 
     let Some(clause) = &declaration.partition else { return Ok(procedure) };

@@ -31,14 +31,16 @@ pub use declare::{
 };
 pub use error::{DdlError, DdlErrorKind, DdlWarning, Position, Result};
 pub use migration::{Migration, migration};
-pub use render::{column_text, pack_text, public_statements, render, table_clauses, table_text};
+pub use render::{
+    column_text, cutting_ttl_statement, pack_text, public_statements, render, table_clauses, table_text,
+};
 pub use script::{
     CallSyntaxError, FindFile, Piece, PieceKind, Source, join_preserving_positions, parse_call, pieces,
 };
 pub use tokens::DDL_BYTES_MAX;
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX, TopicSource};
-use statement::{DropKind, Name, Statement};
+use statement::{DropKind, Name, Statement, TableChange};
 
 /// The limit on (number of ALTER TABLE statements) × (schema size in bytes) for one script. Each ALTER TABLE
 /// rebuilds the whole catalog.
@@ -232,6 +234,21 @@ pub fn dropped_topics<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Vec<
         (loses_stream || topics.contains(&name)).then_some(name)
     });
     dropped.collect()
+}
+
+/// Returns the uppercase table name and the policy for each entry of a `CUT WINDOWS OF` clause in `text`.
+pub fn accepted_cuts(text: Input<'_>) -> Vec<(String, String)> {
+    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
+    let mut cuts = Vec::new();
+    for statement in &statements {
+        if let Statement::AlterTable(alter) = statement.unconditional()
+            && let TableChange::SetTtl(Some(ttl)) = &alter.change
+        {
+            cuts.extend(ttl.cut_policies.iter().map(|policy| (alter.name.text.clone(), policy.clone())));
+        }
+    }
+
+    cuts
 }
 
 /// Returns the uppercase names of the topics that `text` creates.

@@ -209,6 +209,20 @@ fn spelled(name: &str, spelling: Option<&str>) -> String {
     spelling.map_or_else(|| name.to_owned(), |spelling| format!("{name} SPELLED \"{spelling}\""))
 }
 
+/// Returns the statement that gives a table its TTL, although that is too short for the rules of `policies`.
+pub fn cutting_ttl_statement<'a>(
+    table: &TableDef,
+    policies: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let policies = Vec::from_iter(policies.map(|policy| format!("'{}'", policy.replace('\'', "''"))));
+    Some(format!(
+        "ALTER TABLE {} ALTER {} CUT WINDOWS OF {}",
+        table.name,
+        ttl_text(table)?,
+        policies.join(", ")
+    ))
+}
+
 pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
     const UNITS: [(i64, &str); 4] = [(1, "SECONDS"), (60, "MINUTES"), (3600, "HOURS"), (86_400, "DAYS")];
 

@@ -181,6 +181,8 @@ pub(super) struct TtlClause {
     pub(super) column: Name,
     pub(super) batch_size: u32,
     pub(super) max_frequency: u32,
+    /// The policies in `CUT WINDOWS OF`, which only `ALTER TABLE` accepts. They are not stored.
+    pub(super) cut_policies: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -77,12 +77,13 @@ pub(crate) fn run(args: &SoakArgs, samples: &mut Samples) -> Result<()> {
 }
 
 /// Returns the files of the checkout pack with a TTL. Expiry needs real time, so events get their arrival
-/// time, and each window shrinks until it holds as many checkouts as in `bench checkout`.
+/// time, and each window shrinks until it holds as many checkouts as in `bench checkout`, or
+/// fits in the TTL.
 fn pack(args: &SoakArgs) -> [(&'static str, String); 2] {
     let mut policy = include_str!("../checkouts/checkout.toml").replace("\"replay\"", "\"arrival\"");
     for (window, minutes) in [("1m", 1), ("10m", 10), ("1h", 60)] {
         let checkouts = minutes * 60_000 / TIMED.interval_ms;
-        let window_ms = checkouts * 1000 / i64::from(args.rate);
+        let window_ms = (checkouts * 1000 / i64::from(args.rate)).min(i64::from(args.ttl_seconds) * 1000);
         policy = policy.replace(&format!("\"{window}\""), &format!("\"{window_ms}ms\""));
     }
 

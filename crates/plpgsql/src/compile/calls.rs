@@ -101,7 +101,7 @@ impl Compiler<'_> {
         let names = routine.parameters.iter().map(|parameter| parameter.name.as_str());
         let mut values = Vec::from_iter(names.clone().map(|_| None));
         let mut count = 0;
-        let mut has_names = false;
+        let mut positional_count = 0;
 
         while !cursor.accept(")") {
             if count > 0 {
@@ -112,18 +112,18 @@ impl Compiler<'_> {
             let position = if cursor.peek_second().is_any(&["=>", ":="]) {
                 let name = take_name(cursor, "a parameter name")?;
                 cursor.take();
-                has_names = true;
                 names.clone().position(|known| known.eq_ignore_ascii_case(&name)).ok_or_else(|| {
                     error_at(
                         start,
                         format!("the policy has no parameter {name}{}", did_you_mean(&name, names.clone())),
                     )
                 })?
-            } else if has_names {
+            } else if positional_count < count {
                 return Err(error_at(start, "a positional argument cannot follow a named one"));
             } else if count == values.len() {
                 return Err(error_at(start, format!("too many arguments: the policy takes {count}")));
             } else {
+                positional_count += 1;
                 count
             };
 
@@ -149,6 +149,7 @@ impl Compiler<'_> {
         });
 
         let arguments = arguments.collect::<Result<_>>()?;
+        self.program.positional_arguments.push((routine.id, positional_count));
         self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });
         routine.columns.iter().map(|column| self.allocate_for(column)).collect()
     }

@@ -3,7 +3,10 @@
 use super::{Registry, RegistryError};
 use std::sync::Arc;
 use tollgate_procedures::{Kind, Procedure, callee::CalledPolicy};
-use tollgate_rules::{Policies, Policy, runtime::callee};
+use tollgate_rules::{
+    CompiledCatalog, Policies, Policy, deploy::change_warnings::moved_field, runtime::callee,
+};
+use tollgate_schema::catalog::Catalog;
 
 impl Registry {
     /// Returns the policies that a procedure can call, whether or not the registry is bound to a catalog.
@@ -65,6 +68,47 @@ impl Registry {
             if let Some(reason) = reason {
                 let procedure = procedure.name.clone();
                 return Err(RegistryError::PolicyCall { procedure, policy: name.clone(), reason });
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Rejects a change after which an unchanged PL/pgSQL procedure would pass its arguments to other fields.
+    pub(crate) fn check_positional_calls(
+        &self,
+        before: &Arc<Catalog>,
+        old_policies: &Policies,
+        after: &CompiledCatalog,
+    ) -> Result<(), RegistryError> {
+        let new_policies = after.policies();
+        let moved = |name: &str, count| {
+            moved_field(
+                callee::find(old_policies, name).ok()?,
+                callee::find(&new_policies, name).ok()?,
+                count,
+            )
+        };
+        if old_policies.iter().all(|policy| moved(&policy.id.full_name, usize::MAX).is_none()) {
+            return Ok(());
+        }
+
+        // At startup, this registry does not have the stored procedures yet.
+        let stored = self.bind(before.clone());
+        let unchanged = before.procedures.iter().filter(|old| {
+            after.procedures.iter().any(|new| new.name == old.name && new.plpgsql == old.plpgsql)
+        });
+
+        for id in unchanged.filter_map(|declared| stored.find(&declared.name)) {
+            let procedure = &stored.get(id).procedure;
+            for (policy, count) in &procedure.positional_arguments {
+                let Some((was, now)) = moved(policy, *count) else { continue };
+                let reason = format!(
+                    "would receive the positional argument for {was} as {now}; keep the order of its fields, \
+                     or first name the arguments, as in {was} => value"
+                );
+                let procedure = procedure.name.clone();
+                return Err(RegistryError::PolicyCall { procedure, policy: policy.clone(), reason });
             }
         }
 

@@ -6,7 +6,7 @@
 use super::{
     SchemaChange, SchemaChangeError, TopicTransfer,
     builds::{Builds, DeployOptions},
-    stored_declarations,
+    has_new_rules, stored_declarations,
 };
 use crate::{registry::Registry, seed_rows, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
@@ -16,6 +16,7 @@ use tollgate_rules::{
     deploy::{
         conflicts,
         deployments::{self, DeploymentKind},
+        mistakes,
     },
     runtime::guards,
 };
@@ -148,14 +149,8 @@ impl SchemaChange {
             inherit_attachments(&before, &mut after, now_us);
             let topics = TopicTransfer::apply(&before, registry.declared(), &mut after, is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;
-            let is_known = |pack: &PackDef| {
-                before
-                    .packs
-                    .iter()
-                    .any(|known| tollgate_rules::ruleset(known) == tollgate_rules::ruleset(pack))
-            };
-
-            conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
+            conflicts::check_mistakes(&change.after, |pack| has_new_rules(&before, pack))?;
+            mistakes::check_ttls(&before, &change.after, &[]).map_err(SchemaChangeError::Declaration)?;
             topics.check(&change.after).map_err(|error| {
                 let hint = "To alter the existing topic, first start the server with its previous files";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))

@@ -284,6 +284,18 @@ fn misleading_pack_is_rejected_unless_already_deployed() {
         (publishing("ruleset VARCHAR(8)"), "change it to VARCHAR(16 BYTES)"),
         (with_second_policy("others", "history = 'things'"), "things already refers to the rows of OTHERS"),
         (publishing("size INTEGER"), "change it to BIGINT"),
+        (tables(TABLE, "kind;action\n1.168.100.200;STOP"), "is too long for"),
+        (pack_of(&["size > 5 && size < 3"]), "r0 never matches: the constraints on `size` contradict"),
+        (pack_of(&["kind == 'a' && kind == 'b'"]), "r0 never matches: the constraints on `kind` contradict"),
+        (pack_of(&["now.getMonth() == 12"]), "11 (December)"),
+        (pack_of(&["7 == now.getDayOfWeek('Europe/Berlin')"]), "0 (Sunday)"),
+        (pack_of(&["kind.lowerAscii() == 'Bonn'"]), "an uppercase letter"),
+        (pack_of(&["kind == 'Frankfurt am Main'"]), "too long for VARCHAR(8"),
+        (
+            pack_of(&["owner.things.exists(t, t.action == 'STPO')"]),
+            "no policy produces action STPO; did you mean STOP?",
+        ),
+        (pack_of(&["owner.things.within('31d').size() > 5"]), "further than the 30d TTL of THINGS"),
     ] {
         let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(expected);
         assert!(
@@ -323,8 +335,6 @@ fn ineffective_rules_warn() {
     for (pack, expected) in [
         (with_ddl(edited("", "", ""), "ALTER TABLE things ADD PRIMARY KEY (owner_id);"), "the same owner_id"),
         (edited("action = 'STOP'", "points = 5\ngroup = 'velocty'", score), "did you mean velocity?"),
-        (with_second_policy("things", "history = 'things'"), "uses the same table"),
-        (tables(TABLE, "kind;action\n1.168.100.200;STOP"), "is too long for"),
         (tables(TABLE, "size,action\n> 9,\n> 7,STOP"), "row 1 of table t has no action"),
         (
             edited("", "", "list = { l = '1d' }\n[lists]\nl = { of = 'kind', match = 'prefix' }"),
@@ -566,15 +576,8 @@ fn event_requires_a_valid_time_and_a_nonempty_id() {
 #[test]
 fn implausible_operands_warn() {
     let declined = |action: &str| format!("owner.things.within('1d').exists(t, t.action == '{action}')");
-    let expected = "`t.action == 'STPO'`: no policy produces action STPO; did you mean STOP?";
-    assert_eq!(warnings_of(&[&declined("STPO")]), [expected]);
-
     for (condition, expected) in [
         (&*declined("FORMER"), "no policy produces action FORMER; the current actions are PASS, STOP"),
-        ("now.getMonth() == 12", "11 (December)"),
-        ("7 == now.getDayOfWeek('Europe/Berlin')", "0 (Sunday)"),
-        ("kind.lowerAscii() == 'Bonn'", "an uppercase letter"),
-        ("kind == 'Frankfurt am Main'", "too long for VARCHAR(8"),
         ("kind == '*'", "leave the cell empty"),
     ] {
         let warnings = warnings_of(&[condition]);

@@ -85,16 +85,6 @@ fn callers_cannot_move_the_windows_of_shipped_limits() {
 }
 
 #[test]
-fn check_warns_when_callers_control_windows_by_default() {
-    let pack = wallet_with(&[("time_mode = 'replay'", "")]);
-    let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
-    assert!(
-        matches!(&found[..], [only] if only.to_string().contains("a backdated event can evade")),
-        "{found:?}"
-    );
-}
-
-#[test]
 fn a_late_event_alerts_for_the_decision_it_would_have_changed() {
     let case = r#"
 [[case]]

@@ -168,12 +168,11 @@ fn explanation_masks_only_personal_features() {
     // A delayed rule must not keep the decision from observing the features.
     let delayed = "[alerts]\nstream = 'paid'\n[[rule]]\nname = 'later'\nwhen = 'regular'\nafter = '1h'";
     let pack = pack(delayed, &[("cents BIGINT", "cents BIGINT PERSONAL")]);
-    let (_, warnings) = check_pack(&Registry::new(), &pack).unwrap();
-    assert!(
-        warnings.iter().any(|warning| warning.message.contains("PAID.MEAN stores it unmasked")),
-        "{warnings:?}"
-    );
+    let errors = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
+    assert!(errors.iter().any(|error| error.message.contains("PAID.MEAN stores it unmasked")), "{errors:?}");
 
+    let personal = [("cents BIGINT", "cents BIGINT PERSONAL"), ("mean FLOAT", "mean FLOAT PERSONAL")];
+    let pack = self::pack(delayed, &personal);
     let mut harness = Harness::new(&pack);
     for id in 1..3 {
         call(&mut harness, "Pay", id, Some(id));

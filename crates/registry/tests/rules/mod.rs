@@ -18,6 +18,7 @@ mod imports;
 mod inputs;
 mod lifecycle;
 mod lifetimes;
+mod mistakes;
 mod models;
 mod operations;
 mod pending;
@@ -311,13 +312,8 @@ fn warnings_of(conditions: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn contradictions_duplicates_and_gaps_warn() {
-    let cases: [(&[&str], &str); 11] = [
-        (&["size > 5 && size < 3"], "r0 never matches: the constraints on `size` contradict each other"),
-        (
-            &["kind == 'a' && kind == 'b'"],
-            "r0 never matches: the constraints on `kind` contradict each other",
-        ),
+fn constant_conditions_duplicates_and_gaps_warn() {
+    let cases: [(&[&str], &str); 9] = [
         (&["1 > 2"], "r0 never matches: its condition is always false"),
         (&["size > 5", "!(size <= 5)"], "r1 has the same condition as r0"),
         (&["size < 10", "size > 10"], "gap between r0 and r1: no rule matches when size = 10"),
@@ -341,8 +337,11 @@ fn contradictions_duplicates_and_gaps_warn() {
 
 #[test]
 fn string_that_looks_like_a_list_or_pattern_warns() {
-    let warns =
-        |text| warnings_of(&[&format!("kind == '{text}'")]).concat().contains("compared as a literal string");
+    let warns = |text| {
+        let (Ok((_, found)) | Err(found)) =
+            check_pack(&Registry::new(), &pack_of(&[&format!("kind == '{text}'")]));
+        found.iter().any(|diagnostic| diagnostic.message.contains("compared as a literal string"))
+    };
     assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE", "except DE", "D%"].map(warns), [true; 6]);
     assert_eq!(["DE", "Doe, Jo", "not yet", "10%"].map(warns), [false; 4]);
 }
@@ -362,18 +361,18 @@ fn bare_get_milliseconds_and_braces_in_advice_warn() {
 }
 
 #[test]
-fn set_value_that_looks_like_a_column_warns() {
-    let warns = |value: &str| {
+fn set_value_that_looks_like_a_column_is_reported() {
+    let is_error = |value: &str| {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[0].1 += "CREATE TABLE owners (owner_id BIGINT NOT NULL PRIMARY KEY, note VARCHAR(8));
             PARTITION TABLE owners ON COLUMN owner_id;";
         pack.files[1].1 = pack.files[1].1.replace("'owner_id'", "{ column = 'owner_id', row = 'owners' }");
         pack.files[1].1 += &format!("set = {{ 'owner.note' = '{value}' }}");
 
-        let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
-        found.iter().any(|diagnostic| diagnostic.message.contains("only constants"))
+        let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
+        Some(found.iter().find(|diagnostic| diagnostic.message.contains("only constants"))?.is_error)
     };
-    assert_eq!(["kind", "{size}", "large"].map(warns), [true, true, false]);
+    assert_eq!(["kind", "{size}", "large"].map(is_error), [Some(false), Some(true), None]);
 }
 
 #[test]
@@ -510,30 +509,6 @@ fn test_case_accepts_integer_list_entries() {
     let registry = Registry::new().pack(&pack).unwrap();
     let results = pack_tests::run(&registry, &pack).unwrap();
     assert_eq!(Vec::from_iter(results.into_iter().map(|result| result.failure)), [None]);
-}
-
-#[test]
-fn window_longer_than_the_ttl_warns() {
-    let window = |window: &str| warnings_of(&[&format!("owner.things.{window}.size() > 5")]);
-    let expected = "looks back further than the 30d retention period of THINGS (USING TTL)";
-    assert_eq!(window("within('90d')"), [format!("`owner.things.within('90d').size()` {expected}")]);
-    assert_eq!(window("this('month')"), [format!("`owner.things.this('month').size()` {expected}")]);
-    assert_eq!(window("within('30d')"), Vec::<String>::new());
-    assert_eq!(window("recent(5)"), Vec::<String>::new());
-
-    let mut wallet = pack("wallet");
-    for (_, text) in &mut wallet.files {
-        *text = text.replace(
-            ");\nPARTITION TABLE spends",
-            ") USING TTL 400 DAYS ON COLUMN at;\nPARTITION TABLE spends",
-        );
-        *text = text.replace(r#"device.spends.within("1h")"#, r#"device.spends.within("900d")"#);
-    }
-
-    let (_, found) = check_pack(&Registry::new(), &wallet).unwrap();
-    let is_about_delayed_rule =
-        |message: &str| message.contains("900d") && message.contains("looks back further");
-    assert!(found.iter().any(|diagnostic| is_about_delayed_rule(&diagnostic.message)), "{found:?}");
 }
 
 #[test]

@@ -213,7 +213,7 @@ fn model_errors_include_their_location() {
         pay.toml:8:45: error: `country` is a string, but the model was trained with numbers for this input; convert or compare it
         pay.toml:8:36: error: unknown name `fraud`
         pay.toml:7:8: error: `cents` is already an event field; choose another name
-        pay.toml:8:26: warning: `cents` is input 2 here, but was input 1 in training
+        pay.toml:8:26: error: `cents` is input 2 here, but was input 1 in training; reorder `inputs`
         pay.toml:55:8: error: too many models; a policy can have at most 16
     "#]]
     .assert_eq(&diagnostics.concat());

@@ -81,21 +81,29 @@ fn duplicate_body_column_is_rejected() {
 }
 
 #[test]
-fn unmaskable_personal_values_warn() {
+fn unmaskable_personal_values_are_reported() {
     let later = "[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\nreason = 'Of {kind}'\n[alerts]\nstream = 'outbox'";
     let alerting = with_ddl(edited("", "", later), STREAM);
-    for (pack, column, warning) in [
-        (alerting, "kind VARCHAR(8)", "OUTBOX.REASONS stores it unmasked"),
+    for (pack, column, expected) in [
+        (
+            alerting,
+            "kind VARCHAR(8)",
+            "error: a reason or severity includes a personal column, but OUTBOX.REASONS",
+        ),
         (
             edited("time = 'at'", "time = 'at', id = 'kind'", ""),
             "kind VARCHAR(8)",
-            "can confirm a guessed ID",
+            "warning: event ID kind is personal",
         ),
-        (edited("", "", ""), "at TIMESTAMP NOT NULL", "event timestamps are never masked"),
+        (
+            edited("", "", ""),
+            "at TIMESTAMP NOT NULL",
+            "error: at is personal, but event timestamps are never masked",
+        ),
     ] {
         assert_eq!(diagnostics(&pack), "");
         let diagnostics = diagnostics(&with_personal(pack, column));
-        assert!(diagnostics.contains(warning), "{diagnostics}");
+        assert!(diagnostics.contains(expected), "{diagnostics}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{fmt, ops::Range};
 use tollgate_cel::{ExpressionError, ExpressionErrorKind};
+use tollgate_schema::catalog::TableId;
 
 /// The limit on recorded diagnostics, because locating each one scans its file. Beyond it, only the first of
 /// each severity is recorded.
@@ -32,6 +33,17 @@ pub struct Diagnostic {
     /// The `CREATE INDEX` statement that resolves this error, if it reports a missing index.
     #[serde(skip)]
     pub missing_index: Option<String>,
+    /// Set if this mistake is a TTL that is too short, which an operator can accept.
+    #[serde(skip)]
+    pub cut: Option<TtlCut>,
+}
+
+/// A table whose TTL deletes rows that a policy needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TtlCut {
+    pub table: TableId,
+    /// The full name of the policy.
+    pub policy: String,
 }
 
 impl Diagnostic {
@@ -46,6 +58,7 @@ impl Diagnostic {
             message,
             is_consequence: false,
             missing_index: None,
+            cut: None,
         }
     }
 
@@ -99,6 +112,13 @@ impl<'a> Diagnostics<'a> {
     /// Reports a mistake. See [`Diagnostic::is_mistake`].
     pub(crate) fn mistake(&mut self, offset: usize, message: impl Into<String>) {
         self.report(offset, Severity::Mistake, message.into());
+    }
+
+    /// Reports the mistake that a TTL is too short for a policy.
+    pub(crate) fn cut(&mut self, offset: usize, cut: TtlCut, message: String) {
+        if let Some(diagnostic) = self.report(offset, Severity::Mistake, message) {
+            diagnostic.cut = Some(cut);
+        }
     }
 
     /// Returns the byte offset of the first occurrence of `needle` in the file.
@@ -156,6 +176,7 @@ impl<'a> Diagnostics<'a> {
             message,
             is_consequence: false,
             missing_index: None,
+            cut: None,
         };
 
         // A policy is compiled once for each distinct `after` delay, so a problem can be found repeatedly.

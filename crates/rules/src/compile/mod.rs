@@ -15,10 +15,12 @@ pub(crate) mod definition;
 pub(crate) mod diagnostic;
 mod event;
 mod event_rows;
+mod expression_lints;
 mod features;
 mod import_defaults;
 mod labels;
 mod lints;
+pub(crate) mod locations;
 mod messages;
 mod models;
 pub mod pack_schema;
@@ -30,6 +32,7 @@ mod scoring;
 pub mod shadow;
 mod side_effects;
 mod timing;
+mod ttl;
 pub(super) mod validate;
 
 pub(crate) use actions::misspelled_keyword;
@@ -51,6 +54,7 @@ use crate::{
 };
 use context::CompileContext;
 use event::EventColumns;
+use locations::PolicySource;
 use ring::digest::{self, SHA256};
 use rustc_hash::FxBuildHasher;
 use std::hash::BuildHasher;
@@ -172,6 +176,17 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
 
     amounts::apply_default_bounds(catalog, &mut policies);
     crate::formats::tokens::mark_scheduled_tokens(&mut policies);
+
+    if !found.iter().any(|diagnostic| diagnostic.is_error) {
+        for (file, text, definition, _) in &definitions {
+            if let Some(policy) =
+                policies.iter().find(|policy| policy.id.name == *definition.policy.get_ref())
+            {
+                let source = PolicySource::new(pack, (file, text), definition);
+                expression_lints::lint(catalog, policy, &policies, &source, &mut found);
+            }
+        }
+    }
 
     // Guards come before shadows, which copy the demotions of the active rules.
     guards::attach(pack, &mut policies);
@@ -385,6 +400,7 @@ impl PolicyCompiler<'_> {
         self.event_rows(&mut policy);
         routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);
+        self.check_ttls(&policy);
         Some(policy)
     }
 

@@ -110,14 +110,15 @@ impl PolicyCompiler<'_> {
                 Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
 
-            // Warn about misordered inputs. The model still produces scores for them, so the problem is easy
-            // to miss.
+            // The model produces scores even for misordered inputs, so the problem is easy to miss.
             let trained = names.iter().position(|name| name.get_ref() == text);
             if let Some(trained) = trained.filter(|trained| *trained != position) {
                 let here = position + 1;
                 let there = trained + 1;
-                let message = format!("`{text}` is input {here} here, but was input {there} in training");
-                self.diagnostics.warning(input.span().start, message);
+                let message = format!(
+                    "`{text}` is input {here} here, but was input {there} in training; reorder `inputs`"
+                );
+                self.diagnostics.mistake(input.span().start, message);
             }
         }
 

@@ -42,7 +42,7 @@ impl<'a> PolicyCompiler<'a> {
         let text = source.get_ref().trim();
         if !uses_points && rules.iter().any(|rule| rule.points != 0) {
             let message = "the score ignores the points of the rules; add `points` to this expression";
-            self.diagnostics.warning(offset, message);
+            self.diagnostics.mistake(offset, message);
         }
 
         if self.definition.models.0.iter().any(|(name, _)| name == text) {

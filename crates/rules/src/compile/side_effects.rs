@@ -228,7 +228,13 @@ impl PolicyCompiler<'_> {
             if let Some(text) = value.get_ref().as_str().filter(is_column_name) {
                 let message =
                     format!("{name} is set to the literal string {text:?}; `set` accepts only constants");
-                self.diagnostics.warning(value.span().start, message);
+
+                // A constant can equal the name of a column by chance, but not that of a placeholder.
+                if text.starts_with('{') {
+                    self.diagnostics.mistake(value.span().start, message);
+                } else {
+                    self.diagnostics.warning(value.span().start, message);
+                }
             }
         }
 

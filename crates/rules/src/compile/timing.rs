@@ -34,8 +34,6 @@ impl<'a> PolicyCompiler<'a> {
         for rule in self.definition.enabled_rules() {
             let Some(after) = &rule.after else { continue };
             let name = rule.name.get_ref();
-            let event = policy.as_ref().map(|policy| &policy.event);
-            let period_us = event.and_then(|event| event.ttl.as_ref()).map(|ttl| ttl.period_us);
             let problem = match duration::parse_us(after.get_ref()) {
                 Err(error) => error.to_string(),
                 _ if self.definition.every.is_some() => {
@@ -44,13 +42,17 @@ impl<'a> PolicyCompiler<'a> {
                 _ if self.definition.rules.iter().filter(|other| other.name == rule.name).count() > 1 => {
                     format!("duplicate rule name {name}")
                 }
-                Ok(delay_us) if period_us.is_some_and(|period_us| period_us <= delay_us) => {
-                    format!(
-                        "rule {name} would run after its event has expired; increase the TTL of {}",
-                        event.map_or("", |event| &event.table_name)
-                    )
-                }
                 Ok(delay_us) => {
+                    if let Some(event) = policy.as_ref().map(|policy| &policy.event)
+                        && event.ttl.as_ref().is_some_and(|ttl| ttl.period_us <= delay_us)
+                    {
+                        let message = format!(
+                            "rule {name} would run after its event has expired; increase the TTL of {}",
+                            event.table_name
+                        );
+                        self.report_cut(after.span().start, event.table, message);
+                    }
+
                     let is_new = delays.insert(delay_us);
                     if !is_new || delays.len() <= DELAYS_MAX {
                         continue;

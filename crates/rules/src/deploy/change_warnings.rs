@@ -17,11 +17,43 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
 pub fn breaking_changes(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
     orphaned_decisions(policies, after)
         .chain(changed_inputs(policies, after, true))
+        .chain(moved_fields(policies, after))
         .chain(lost_timers(policies, after))
         .chain(renamed_actions(policies, after))
         .chain(changed_ledgers(policies, after))
         .chain(changed_lists(policies, after))
         .chain(ignored_initial_entries(policies, after))
+}
+
+/// Returns a warning for each policy that would accept a call with positional values for other fields.
+fn moved_fields(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
+    policies.iter().filter(|old| old.stores_decisions()).filter_map(|old| {
+        let new = after.get(&old.id.pack, &old.id.name)?;
+        let fields = [old, new].map(|policy| policy.event.fields());
+
+        // A call fails unless both versions accept its number of values.
+        let count = fields[0].len().min(fields[1].len());
+        if !fields.iter().all(|fields| fields[count..].iter().all(|field| field.omittable)) {
+            return None;
+        }
+
+        let (was, now) = moved_field(old, new, count)?;
+        Some(format!(
+            "the fields of {} changed their order, so callers that pass values by position would send {was} \
+             as {now}; keep the order, and add new fields at the end",
+            old.id.full_name
+        ))
+    })
+}
+
+/// Returns the old and the new name of the first of `count` positions that changes its meaning. A field that
+/// is renamed in place keeps its meaning.
+pub fn moved_field<'p>(old: &'p Policy, new: &'p Policy, count: usize) -> Option<(&'p str, &'p str)> {
+    let names = |policy: &'p Policy| policy.event.fields().iter().map(|field| field.name.as_str());
+    let has = |policy, name: &str| names(policy).any(|known| known.eq_ignore_ascii_case(name));
+
+    let mut positions = names(old).zip(names(new)).take(count);
+    positions.find(|(was, now)| !was.eq_ignore_ascii_case(now) && (has(new, was) || has(old, now)))
 }
 
 /// Returns whether `new` computes the event ID, an entity key or the column of a list differently.

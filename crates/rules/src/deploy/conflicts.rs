@@ -4,19 +4,19 @@
 //! conflicts, because a schema file may alter a deployed table. Even at startup, a new pack is rejected if
 //! it has a *mistake*: a construct that compiles but would not behave as written.
 
+use super::mistakes;
 use crate::{
-    CompiledCatalog, Diagnostic, PackError, PackProcedures, SCHEMA_FILE,
+    CompiledCatalog, Diagnostic, PackError, SCHEMA_FILE,
     compile::{
         definitions_of,
         diagnostic::Diagnostics,
         pack_schema::{has_pack, schema_of},
-        shadow,
         validate::ordering_time,
     },
     formats::tokens,
     model::{ColumnSource, EntityPath, ListUse, Matching, NO_LEVEL, OutputField, Policies, Policy},
 };
-use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 use tollgate_cel::TokenSources;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicSource},
@@ -86,7 +86,7 @@ pub fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<()
         check_token_uses(after)?;
     }
 
-    check_unchanged_packs(before, after)
+    check_time_columns(before, after)
 }
 
 /// Rejects a change that redirects a policy's topic. Topics that were already redirected are allowed.
@@ -107,7 +107,7 @@ fn check_topic_targets(before: &Catalog, after: &CompiledCatalog) -> Result<(), 
 pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool) -> Result<(), PackError> {
     let all = after.policies();
     for (pack, compiled) in after.packs().filter(|(pack, _)| is_new(pack)) {
-        reject(pack, mistakes(compiled).collect())?;
+        mistakes::check_new(pack, compiled)?;
 
         let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
         let topic_conflict =
@@ -161,32 +161,9 @@ fn token_misuse(policy: &Policy, all: &Policies, catalog: &Catalog) -> Option<St
     })
 }
 
-/// Rejects a shadow that has a mistake, because it could never be deployed. Mistakes in the active rules are
-/// ignored, because the shadow may be the fix.
-pub fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), PackError> {
-    for (pack, compiled) in after.packs().filter(|(pack, _)| pack.name == name) {
-        reject(pack, mistakes(compiled).filter(shadow::is_shadow_diagnostic).collect())?;
-    }
-    Ok(())
-}
-
-/// Rejects a table change that introduces a mistake in an unchanged pack, or that changes the time column of
-/// its windows.
-fn check_unchanged_packs(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), PackError> {
-    // Mistakes are rare, so compile the old catalog lazily.
-    let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
+/// Rejects a table change that changes the time column of an unchanged pack's windows.
+fn check_time_columns(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     for (pack, compiled) in after.packs().filter(|(pack, _)| has_pack(before, pack)) {
-        let is_new = |mistake: &Diagnostic| {
-            let mut known = earlier
-                .packs()
-                .filter(|(known, _)| known.name == pack.name)
-                .flat_map(|(_, old)| mistakes(old));
-
-            // Compare locations, because a message can quote a column type that has changed.
-            known.all(|known| known.file != mistake.file || known.line != mistake.line)
-        };
-
-        reject(pack, mistakes(compiled).filter(is_new).collect())?;
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             if let Some(conflict) = time_column_conflict(policy, before, after) {
                 return Err(conflict.error(pack, policy));
@@ -195,16 +172,6 @@ fn check_unchanged_packs(before: &Arc<Catalog>, after: &CompiledCatalog) -> Resu
     }
 
     Ok(())
-}
-
-/// Returns a pack's mistakes, promoted to errors.
-fn mistakes(compiled: &Result<PackProcedures, Vec<Diagnostic>>) -> impl Iterator<Item = Diagnostic> {
-    let mistakes = compiled.iter().flat_map(|compiled| &compiled.warnings).filter(|found| found.is_mistake);
-    mistakes.map(|mistake| Diagnostic { is_error: true, ..mistake.clone() })
-}
-
-fn reject(pack: &PackDef, found: Vec<Diagnostic>) -> Result<(), PackError> {
-    if found.is_empty() { Ok(()) } else { Err(PackError::Invalid { pack: pack.name.clone(), found }) }
 }
 
 /// Rejects a catalog in which a policy cannot run correctly.

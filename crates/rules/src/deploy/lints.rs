@@ -1,105 +1,65 @@
-//! Lints for valid but probably unintended constructs in a pack:
+//! Warnings about constructs in a pack that are unusual, but may be intended:
 //!
-//! - rules that never match, are hidden by other rules, or leave gaps;
+//! - rules that are switched off by a constant, are hidden by other rules, or leave gaps;
 //! - unreachable levels and misspelled actions;
 //! - columns, labels and streams that are never written;
-//! - windows longer than the event retention period;
-//! - leaks of personal data, and entities without an index;
-//! - implausible operands.
+//! - personal event IDs, and entities without an index.
 //!
-//! They run when rules are checked, but not at startup or when a table is added.
+//! They run only when rules are checked. What is certain to be wrong belongs in the compiler, as a
+//! [mistake](Diagnostic::is_mistake).
 
 use crate::{
     compile::{
-        self, decision_table,
+        self,
         definition::{LevelDefinition, PolicyDefinition},
-        diagnostic::{Diagnostic, Diagnostics},
+        diagnostic::Diagnostic,
+        locations::PolicySource,
     },
     masking,
     model::{ColumnSource, OutputField, Policy, SCORE_MAX},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
-use tollgate_cel::{Gap, Regions, TextComparison, find_file, format_duration};
+use std::{collections::BTreeMap, sync::Arc};
+use tollgate_cel::{Gap, Regions};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableId},
-    row::Slot,
-    suggest::{did_you_mean, nearest},
-    value::{Value, convert},
+    catalog::{Catalog, PackDef},
+    suggest::did_you_mean,
 };
 
 /// The number of leading decision table rows that are checked for hiding later rows.
 const ROWS_COMPARED_MAX: usize = 1_000;
 
-/// The maximum number of comparisons to lint.
-const COMPARISONS_MAX: usize = 2_000;
-/// The maximum number of actions to consider for spelling suggestions.
-const ACTIONS_MAX: usize = 100;
-
-/// A file name, the file's text, and a byte offset into it.
-type SourceLocation<'a> = (&'a str, &'a str, usize);
-
 /// Returns the lint warnings for a pack. `policies` is the result of compiling it against `catalog`.
 pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
-        let name = &definition.policy;
-        if let Some(policy) = policies.iter().find(|policy| policy.id.name == *name.get_ref()) {
-            let rule_locations = rule_locations(pack, (file, text), &definition);
-            debug_assert_eq!(rule_locations.len(), policy.logic.rules.len(), "each rule has a location");
+        let Some(policy) = policies.iter().find(|policy| policy.id.name == *definition.policy.get_ref())
+        else {
+            continue;
+        };
 
-            let mut warn = |(file, text, offset): SourceLocation<'_>, message| {
-                Diagnostics::new(file, text, &mut found).warning(offset, message);
-            };
-            lint_rules(policy, |rule, message| warn(rule_locations[rule], message));
+        let source = PolicySource::new(pack, (file, text), &definition);
+        lint_rules(policy, |rule, message| source.rule(rule).warning(&mut found, message));
 
-            for (action, message) in lint_spelling(policy, &definition) {
-                warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
-            }
+        for (action, message) in lint_spelling(policy, &definition) {
+            source.expression(policy, action).warning(&mut found, message);
+        }
 
-            let policy_warnings = masking::warnings(policy, catalog)
-                .into_iter()
-                .chain(lint_entities(policy, catalog))
-                .chain(lint_events(catalog, policy, policies))
-                .chain(lint_points(policy));
+        let policy_warnings = masking::id_warning(policy, catalog)
+            .into_iter()
+            .chain(lint_entities(policy, catalog))
+            .chain(lint_unique_keys(catalog, policy))
+            .chain(lint_points(policy));
+        for message in policy_warnings {
+            source.name().warning(&mut found, message);
+        }
 
-            for message in policy_warnings {
-                warn((file, text, name.span().start), message);
-            }
-
-            let level_warnings =
-                lint_levels(policy, &definition).into_iter().chain(lint_time_mode(policy, &definition));
-            let column_warnings = lint_columns(catalog, policy, &definition);
-            for (offset, message) in
-                level_warnings.chain(column_warnings).chain(lint_writes(policy, &definition))
-            {
-                warn((file, text, offset), message);
-            }
-
-            let mut warn_at = |expression: &str, message| {
-                let in_file = text.find(expression).map(|offset| (file, text, offset));
-                let in_rule = || {
-                    let rule = policy.logic.rules.iter().position(|rule| rule.when.contains(expression))?;
-                    Some(rule_locations[rule])
-                };
-                warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
-            };
-
-            // A `[let]` is compiled once for each distinct `after` delay, so deduplicate its warnings.
-            let mut reported = BTreeSet::new();
-            let mut warn_once = |expression: &str, message: String| {
-                if reported.insert((expression.to_string(), message.clone())) {
-                    warn_at(expression, message);
-                }
-            };
-
-            for rules in policy.with_follow_ups() {
-                lint_windows(catalog, rules, &mut warn_once);
-                lint_operands(catalog, rules, policies, &mut warn_once);
-            }
+        let located_warnings = lint_levels(policy, &definition)
+            .into_iter()
+            .chain(lint_columns(catalog, policy, &definition))
+            .chain(lint_writes(policy, &definition));
+        for (offset, message) in located_warnings {
+            source.at(offset).warning(&mut found, message);
         }
     }
 
@@ -124,25 +84,6 @@ fn lint_entities(policy: &Policy, catalog: &Catalog) -> Vec<String> {
     }
 
     warnings
-}
-
-/// Returns the source location of each rule, in policy order (decision table rows first).
-fn rule_locations<'a>(
-    pack: &'a PackDef,
-    (file, text): (&'a str, &'a str),
-    definition: &PolicyDefinition,
-) -> Vec<SourceLocation<'a>> {
-    let rows = definition.tables.iter().flat_map(|table| {
-        let (file, text) = find_file(&pack.files, table.file.get_ref()).expect("the pack was compiled");
-
-        // Only the offsets are needed. Treating every column as a string skips the checks of numbers.
-        let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
-        rows.into_iter().map(move |row| (file, text, row.offset))
-    });
-
-    let rules = definition.enabled_rules().filter(|rule| rule.after.is_none());
-    let rules = rules.map(|rule| (file, text, rule.name.span().start));
-    rows.chain(rules).collect()
 }
 
 /// Finds unreachable and redundant rules, and gaps between rules. `warn` receives a rule index and a message.
@@ -171,8 +112,8 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
             );
         }
 
-        if let Some(reason) = regions.contradiction(index) {
-            warn(index, format!("{name} never matches: {reason}"));
+        if regions.is_empty(index) {
+            warn(index, format!("{name} never matches: its condition is always false"));
         } else if let Some(other) = hidden_by(index) {
             warn(index, format!("{name} is unreachable: {} always matches first", rules[other].name));
         } else if let Some(other) = regions.duplicate_of(index) {
@@ -297,20 +238,6 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
     found
 }
 
-/// Warns if callers can evade a window by backdating events, unless the policy sets `time_mode` explicitly.
-fn lint_time_mode(policy: &Policy, definition: &PolicyDefinition) -> Option<(usize, String)> {
-    let event = definition.event.as_ref().filter(|event| event.time_mode.is_none())?;
-    let is_exposed = policy.trigger.http.is_some() || policy.trigger.kafka.is_some();
-    let message = format!(
-        "callers choose `{}`, so a backdated event can evade this policy's windows; set time_mode = \
-         \"arrival\" to enforce limits, or time_mode = \"event\" if you trust their timestamps",
-        event.time.get_ref()
-    );
-
-    (is_exposed && policy.event.uses_caller_time() && policy.logic.program.windows().next().is_some())
-        .then_some((event.time.span().start, message))
-}
-
 /// Finds declared alerts, labels and points that can never be written.
 fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
     let mut found = Vec::new();
@@ -347,10 +274,10 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
     found
 }
 
-/// Finds definitions that would keep some events from being decided. `all` holds the pack's policies.
-fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> Vec<String> {
+/// Warns if a unique key allows only one event for each entity.
+fn lint_unique_keys(catalog: &Catalog, policy: &Policy) -> Option<String> {
     if !policy.stores_decisions() {
-        return Vec::new();
+        return None;
     }
 
     let event = &policy.event;
@@ -367,141 +294,9 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> Vec<S
     };
 
     let mut keys = table.primary_key.iter().chain(&table.uniques);
-    let key_warning = keys.find(|key| key.columns.iter().all(is_entity_key)).map(|key| {
+    keys.find(|key| key.columns.iter().all(is_entity_key)).map(|key| {
         let columns =
             key.columns.iter().map(|column| &*event.column_names[*column]).collect::<Vec<_>>().join(", ");
         format!("a unique key of {} allows only one event with the same {columns}", table.name)
-    });
-
-    // Decision IDs derive from the table and the event ID, so policies on one table share them.
-    let has_ids = |policy: &Policy| policy.stores_decisions() && policy.event.id.is_some();
-    let mut earlier = all.iter().take_while(|other| other.id.name != policy.id.name);
-    let id_warning = earlier
-        .find(|other| has_ids(policy) && has_ids(other) && other.event.table == event.table)
-        .map(|other| {
-            format!(
-                "policy {} uses the same table, so this policy returns its response for any event ID that \
-                 it has already decided",
-                other.id.name
-            )
-        });
-
-    key_warning.into_iter().chain(id_warning).collect()
-}
-
-/// Finds windows that are longer than the table's TTL. `warn` receives the expression's source text and a
-/// message.
-fn lint_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
-    for window in policy.logic.program.windows() {
-        let history = policy.sources.entities[window.entity].histories[window.history];
-        let table = catalog.table(history.table);
-
-        // A TTL on another column says nothing about how far back the history reaches.
-        let time = Slot::Fixed { offset: history.time_offset as u32 };
-        let ttl = table.ttl.as_ref().filter(|ttl| table.layout.slots[ttl.column] == time);
-
-        if let Some(ttl) = ttl.filter(|ttl| ttl.period_us < window.reach_us) {
-            let text = &window.text;
-            let name = &table.name;
-            let retention = format_duration(ttl.period_us);
-            let message = format!(
-                "`{text}` looks back further than the {retention} retention period of {name} (USING TTL)"
-            );
-            warn(text, message);
-        }
-    }
-}
-
-/// Finds comparisons that are probably wrong. `all` holds the pack's policies, which may write the tables
-/// that this one reads.
-fn lint_operands(
-    catalog: &Catalog,
-    policy: &Policy,
-    all: &[Arc<Policy>],
-    mut warn: impl FnMut(&str, String),
-) {
-    for (expression, reason) in policy.logic.program.impossible_comparisons().take(COMPARISONS_MAX) {
-        warn(&expression, format!("the operands of `{expression}` are never equal: {reason}"));
-    }
-
-    for expression in policy.logic.program.lone_milliseconds().take(COMPARISONS_MAX) {
-        let advice = "compare durations instead, as in now - at < duration(\"500ms\")";
-        warn(
-            &expression,
-            format!("`{expression}` returns only the sub-second part, not the total duration; {advice}"),
-        );
-    }
-
-    let actions_in = |(table, column): (TableId, usize)| {
-        let writes_action = move |writer: &&Arc<Policy>| {
-            writer.event.table == table
-                && writer.event.column_sources.get(column) == Some(&ColumnSource::Output(OutputField::Action))
-        };
-        let actions = all.iter().filter(writes_action).flat_map(|writer| &writer.logic.actions);
-        BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))
-    };
-
-    let comparisons = policy.logic.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
-    let comparisons: Vec<_> = comparisons
-        .filter_map(|comparison| Some((policy.column_of(catalog, comparison.operand)?, comparison)))
-        .collect();
-
-    // First collect the valid actions that each scope tests for, because they affect the warnings below.
-    let mut actions = BTreeMap::new();
-    let mut compared = BTreeMap::<_, BTreeSet<&str>>::new();
-    let mut reported = BTreeSet::new();
-    for (column, TextComparison { text, scope, .. }) in &comparisons {
-        let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
-        compared.entry((*column, *scope)).or_default().extend(actions.get(text));
-    }
-
-    for (column, TextComparison { text, scope, source_text: expression, .. }) in comparisons {
-        let column_type = catalog.table(column.0).columns[column.1].column_type;
-        let message = match lint_action(text, &actions[&column], &compared[&(column, scope)]) {
-            Some(message) => message,
-            None if decision_table::may_be_condition(text) => {
-                let advice = "in a decision table, leave the cell empty to match anything, or use in ['A', 'B'] for \
-                     several values";
-                format!("the value is compared as a literal string; {advice}")
-            }
-            None if column_type == tollgate_schema::types::Type::Uuid => {
-                match convert(&text.into(), column_type) {
-                    Ok(canonical) if canonical == text.into() => continue,
-                    Ok(canonical) => format!("UUIDs are compared in canonical form; write \"{canonical}\""),
-                    Err(error) => error.to_string(),
-                }
-            }
-            None if convert(&Value::from(text), column_type).is_err() => {
-                format!("{text:?} is too long for {column_type}")
-            }
-            None => continue,
-        };
-
-        if reported.insert((expression.clone(), text)) {
-            warn(&expression, format!("`{expression}`: {message}"));
-        }
-    }
-}
-
-/// Returns a warning if an action column is compared with `text`, but no policy produces that action.
-///
-/// `compared` holds the valid actions that the same rows are also tested for. If it is not empty, `text` is
-/// probably an action from an earlier version of the rules, so it is reported only if it looks like a typo.
-fn lint_action(text: &str, actions: &BTreeSet<&str>, compared: &BTreeSet<&str>) -> Option<String> {
-    if actions.is_empty() || actions.contains(text) {
-        return None;
-    }
-
-    let first: Vec<_> = actions.iter().copied().take(ACTIONS_MAX).collect();
-    if let Some(suggestion) =
-        nearest(text, first.iter().copied()).filter(|suggestion| !compared.contains(suggestion))
-    {
-        return Some(format!("no policy produces action {text}; did you mean {suggestion}?"));
-    }
-
-    let more = if first.len() < actions.len() { " and more" } else { "" };
-    let all = first.join(", ");
-    compared
-        .is_empty()
-        .then(|| format!("no policy produces action {text}; the current actions are {all}{more}"))
+    })
 }

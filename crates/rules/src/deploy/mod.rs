@@ -6,5 +6,6 @@ pub mod conflicts;
 pub mod deployments;
 pub mod diff;
 pub mod lints;
+pub mod mistakes;
 pub mod path_conflicts;
 pub mod versions;

@@ -25,8 +25,13 @@ fn has_personal_column(table: &TableDef) -> bool {
     table.columns.iter().any(|column| column.personal)
 }
 
-/// Returns warnings about personal data that a policy would leak.
-pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
+/// Describes the personal data that a policy would show to users who may not read it.
+pub(crate) fn leaks(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
+    // This runs for every compilation, and the analysis is slow for large policies.
+    if !catalog.tables.iter().any(|table| !table.is_internal() && has_personal_column(table)) {
+        return BTreeSet::new();
+    }
+
     let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.column_sources));
     let decision_outputs = event
         .into_iter()
@@ -85,26 +90,25 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
         }));
     }
 
-    let personal = PersonalNames::for_policy(policy, catalog);
-    let names = &policy.event.names;
-    if let Some(id) = policy.event.id
-        && personal.has_personal_id
-    {
+    let time = &policy.event.names[policy.event.time];
+    if policy.trigger.schedule.is_none() && PersonalNames::for_policy(policy, catalog).occurs_in(time) {
         found.insert(format!(
-            "event ID {} is personal, but users who can read decisions can confirm a guessed ID, and \
-             late-event alerts include it; use an opaque ID",
-            names[id]
-        ));
-    }
-
-    let time = &names[policy.event.time];
-    if policy.trigger.schedule.is_none() && personal.occurs_in(time) {
-        found.insert(format!(
-            "{time} is personal, but event timestamps are never masked in decisions and histories"
+            "{time} is personal, but event timestamps are never masked in decisions and histories; remove \
+             PERSONAL from that column"
         ));
     }
 
     found
+}
+
+/// Returns a warning if a policy's event ID is personal. It is masked, but its hash is not.
+pub(crate) fn id_warning(policy: &Policy, catalog: &Catalog) -> Option<String> {
+    let id = policy.event.id.filter(|_| PersonalNames::for_policy(policy, catalog).has_personal_id)?;
+    Some(format!(
+        "event ID {} is personal, but users who can read decisions can confirm a guessed ID, and late-event \
+         alerts include it; use an opaque ID",
+        policy.event.names[id]
+    ))
 }
 
 /// The active definitions that determine which values are personal.

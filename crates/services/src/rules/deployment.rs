@@ -30,6 +30,7 @@ use tollgate_rules::{
         deployments::{
             self, Deployment, DeploymentKind, DeploymentProgress, DeploymentTerms, DeploymentsRead, Propose,
         },
+        mistakes,
     },
     model::{Guard, Ruleset},
     model_store,
@@ -342,6 +343,10 @@ impl DeployRequest {
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(tollgate_rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(change_warnings::find(registry.policies(), &policies));
+
+            // Only a rollback can activate a pack that has faults.
+            let faults = mistakes::faults(change.after()).filter(|fault| fault.pack == pack.name);
+            warnings.extend(faults.map(|fault| fault.to_string()));
             if has_older_files {
                 warnings.push(NEWER_FILES.to_string());
             }

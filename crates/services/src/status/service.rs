@@ -14,6 +14,7 @@ use tollgate_node::{
         watchdog::{LongCall, Watchdog},
     },
 };
+use tollgate_rules::deploy::mistakes::PackFault;
 use tollgate_sys::clock;
 
 /// The components that determine whether a node is healthy.
@@ -46,6 +47,8 @@ pub struct ServiceStatus {
     pub long_calls: Vec<LongCall>,
     pub clock: ClockStatus,
     pub scrub: ScrubStatus,
+    /// The errors in deployed packs. They do not affect `state`, because every node has the same ones.
+    pub pack_errors: Vec<PackFault>,
 }
 
 /// The overall state of a node.
@@ -131,6 +134,7 @@ impl ServiceStatus {
             long_calls,
             clock,
             scrub,
+            pack_errors: monitor.router.registry().pack_faults().to_vec(),
         }
     }
 }

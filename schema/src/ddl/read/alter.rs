@@ -110,7 +110,26 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     Ok(TableChange::SetNullable { column, nullable: is_enabled })
 }
 
+/// Parses `USING TTL … [CUT WINDOWS OF 'pack.policy', …]`.
 fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     tokens.expect("USING")?;
-    table::ttl(tokens).map(|clause| TableChange::SetTtl(Some(clause)))
+    let mut clause = table::ttl(tokens)?;
+
+    let mut has_more = tokens.accept("CUT WINDOWS OF");
+    while has_more {
+        let Some(policy) = tokens.peek().plain_string() else {
+            return Err(tokens.expected("a quoted policy name, such as 'shop.payments'"));
+        };
+        tokens.take();
+        clause.cut_policies.push(policy);
+
+        // A comma can also start the next action of the statement.
+        let end = tokens.mark();
+        has_more = tokens.accept(",") && tokens.peek().plain_string().is_some();
+        if !has_more {
+            tokens.rewind(end);
+        }
+    }
+
+    Ok(TableChange::SetTtl(Some(clause)))
 }

@@ -149,7 +149,8 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause> {
         } else if tokens.accept("MAX_FREQUENCY") {
             max_frequency = positive(tokens)?;
         } else {
-            return Ok(TtlClause { period, unit_us, at, column, batch_size, max_frequency });
+            let cut_policies = Vec::new();
+            return Ok(TtlClause { period, unit_us, at, column, batch_size, max_frequency, cut_policies });
         }
     }
 }
