@@ -4,7 +4,7 @@ use crate::{
     Compiler, ExpressionError, ExpressionId, Fault, Missing, Names, Program, RequiredFields, RuleInputs,
     code::Node, evaluate::NoValue, scalar::Kind,
 };
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 use tollgate_schema::{row::RowRef, value::Value};
 
 /// An expression whose result depends only on its variables.
@@ -52,6 +52,16 @@ impl Formula {
     /// Returns the fault that makes the result unknown, if there is one.
     pub fn fault(&self, values: &[Value], required: &RequiredFields) -> Option<Fault> {
         self.program.fault(self.id, values, 0, &self.program.observe(values, 0, &NoData), required)
+    }
+
+    /// Returns the names of the normalizing functions that contribute to the result.
+    pub fn normalizers(&self) -> BTreeSet<&'static str> {
+        self.program.normalizers_of(self.program.value_node(self.id))
+    }
+
+    /// Returns the variable that the result equals, apart from normalization.
+    pub fn normalized_variable(&self) -> Option<usize> {
+        self.program.normalized_variable(self.program.value_node(self.id))
     }
 
     /// Returns the subexpression that makes the result unknown, if there is one.

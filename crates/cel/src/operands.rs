@@ -2,6 +2,7 @@
 //! likely mistakes.
 
 mod lookbacks;
+mod normalizers;
 mod null_labels;
 
 use crate::{

@@ -331,21 +331,6 @@ impl Program {
         })
     }
 
-    /// Returns the query windows that have a bounded lookback.
-    pub fn windows(&self) -> impl Iterator<Item = HistoryWindow> {
-        let code = self.code();
-        code.queries.iter().filter_map(move |query| {
-            let Node::Aggregate(index) = code.node(*query) else { return None };
-            let aggregate = &code.aggregates[*index as usize];
-            Some(HistoryWindow {
-                entity: usize::from(aggregate.entity),
-                history: usize::from(aggregate.history),
-                reach_us: reach_us(aggregate)?,
-                text: self.source_text(code.info(*query).origin),
-            })
-        })
-    }
-
     /// Returns the entity and history of each read. The history is `None` for a row or ledger lookup.
     fn reads(&self) -> impl Iterator<Item = (usize, Option<usize>)> {
         let code = self.code();
@@ -368,7 +353,7 @@ impl Program {
 }
 
 /// Returns the maximum lookback of an aggregate, if it has a fixed limit.
-fn reach_us(aggregate: &Aggregate) -> Option<i64> {
+pub(crate) fn reach_us(aggregate: &Aggregate) -> Option<i64> {
     let reaches = aggregate.windows.iter().filter_map(|window| match window {
         Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
         Window::This(unit, _) => Some(unit.longest_us()),

@@ -1,19 +1,18 @@
 //! The age of the rows that aggregates need, which a table's TTL must cover.
 
 use crate::{
-    calendar::Unit,
     code::{Aggregate, Code, ColumnLocation, Node, NodeId, Step, Window, reachable},
     program::Program,
-    reads::HistoryWindow,
+    reads::{HistoryWindow, reach_us},
     scalar::Kind,
+    signatures::Function,
     syntax::Operator,
 };
-use tollgate_schema::timestamp::MICROS_PER_DAY;
 
 impl Program {
     /// Returns each aggregate that selects rows by a fixed age, including the nested ones. An aggregate
     /// without such a window reads whichever rows are retained.
-    pub fn lookbacks(&self) -> impl Iterator<Item = HistoryWindow> {
+    pub fn windows(&self) -> impl Iterator<Item = HistoryWindow> {
         let code = self.code();
         code.ids().filter_map(move |id| {
             let Node::Aggregate(index) = code.node(id) else { return None };
@@ -37,14 +36,6 @@ enum AgeLimit {
 /// Returns the age of the oldest row that an aggregate selects, or else of the newest one.
 fn lookback_us(code: &Code, aggregate: &Aggregate) -> Option<i64> {
     let in_windows = aggregate.windows.iter().filter_map(|window| match *window {
-        Window::Within(age_us) | Window::Around(age_us) => Some(AgeLimit::AtMost(age_us)),
-        Window::This(unit, _) => Some(AgeLimit::AtMost(match unit {
-            Unit::Hour => MICROS_PER_DAY / 24,
-            Unit::Day => MICROS_PER_DAY,
-            Unit::Week => 7 * MICROS_PER_DAY,
-            Unit::Month => 31 * MICROS_PER_DAY,
-            Unit::Year => 366 * MICROS_PER_DAY,
-        })),
         Window::OlderThan(age_us) => Some(AgeLimit::AtLeast(age_us)),
         Window::Since(start) => {
             let start = TimeSum::new(code, aggregate, start).filter(|sum| (sum.now, sum.row) == (1, 0))?;
@@ -64,7 +55,7 @@ fn lookback_us(code: &Code, aggregate: &Aggregate) -> Option<i64> {
     });
     let in_filters = conjuncts.into_iter().filter_map(|condition| age_limit(code, aggregate, condition));
 
-    let mut oldest_us = None;
+    let mut oldest_us = reach_us(aggregate);
     let mut newest_us = None;
     for limit in in_windows.chain(in_filters) {
         match limit {
@@ -116,6 +107,10 @@ impl TimeSum {
             }
             Node::Integer(offset_us) if code.kind(id) == Kind::Duration => {
                 Some(TimeSum { offset_us, ..TimeSum::default() })
+            }
+            // The age of a row is compiled as an absolute value if events can arrive late.
+            Node::Call(Function::Absolute, ref arguments) => {
+                operand(arguments[0]).filter(|age| (age.now, age.row, age.offset_us) == (1, -1, 0))
             }
             Node::Arithmetic(Operator::Add, left, right) => operand(left)?.plus(1, operand(right)?),
             Node::Arithmetic(Operator::Subtract, left, right) => operand(left)?.plus(-1, operand(right)?),

@@ -1,7 +1,7 @@
 //! Tests that a rule which is known not to hold is an error, however it would reach the catalog.
 
 use super::{operations::Harness, *};
-use tollgate_rules::deploy::change_warnings;
+use tollgate_rules::{deploy::change_warnings, runtime::lists};
 use tollgate_schema::ddl;
 use tollgate_storage::Store;
 
@@ -216,6 +216,55 @@ fn positive_or_guarded_test_of_a_label_is_valid() {
         "avg(p, p.label == 'fraud' ? 0 : 1) > 0.5",
     ] {
         check(&shop(&format!("payer.pays.within('1d').{aggregate}"), ""), "");
+    }
+}
+
+#[test]
+fn normalized_value_needs_a_normalized_list() {
+    const LIST: &str = "[lists]\nbanned = 'name'";
+
+    for value in [
+        "text_normal(name)",
+        "name.lowerAscii()",
+        "name.upper()",
+        "name.trim()",
+        "name.replace('-', '')",
+        "email_normal(name)",
+        "iban_normal(name)",
+        "coalesce(name.lower(), who)",
+        "name.lower().substring(0, 3)",
+        "clean",
+    ] {
+        let pack =
+            shop(&format!("{value} in lists.banned"), &format!("{LIST}\n[let]\nclean = 'name.trim()'"));
+        check(&pack, "to the value but not to the entries of banned");
+    }
+
+    let normalized = format!("{LIST}\n[event.inputs]\nname = 'text_normal(name)'");
+    check(&shop("text_normal(who) in lists.banned", &normalized), "");
+    check(&shop("name.upper() in lists.banned", &normalized), "applies upper");
+    check(&shop("ip_normal(name) in lists.nets", "[lists]\nnets = { of = 'name', match = 'network' }"), "");
+    check(
+        &shop("email_domain(name) in lists.l", "[lists]\nl = { of = 'name', first = ['A.com'] }"),
+        "'a.com'",
+    );
+}
+
+#[test]
+fn entries_are_stored_as_rules_look_them_up() {
+    for (value, more, entry, sent) in [
+        ("plain", "banned = 'plain'\n[event.inputs]\nplain = 'text_normal(name)'", "Acme  LLC", "ACME LLC"),
+        ("email_domain(name)", "banned = 'name'", "Trash.Example", "ann@trash.example"),
+    ] {
+        let Harness(mut database) =
+            Harness::new(&shop(&format!("{value} in lists.banned"), &format!("[lists]\n{more}")));
+        let entry = lists::entry_normalizer(database.registry().policies(), "banned", None)(entry).unwrap();
+        database.add_to_list("banned", &[entry]).unwrap();
+        assert_eq!(
+            database.call("pay", ("ann", "1", 1, sent)).unwrap().get::<String>("action"),
+            "BLOCK",
+            "{value}"
+        );
     }
 }
 

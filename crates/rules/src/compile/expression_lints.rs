@@ -4,7 +4,7 @@
 use super::{decision_table, locations::PolicySource};
 use crate::{
     Diagnostic, masking,
-    model::{ColumnSource, OutputField, Policy},
+    model::{ColumnSource, Matching, OutputField, Policy},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cel::{Regions, TextComparison};
@@ -53,6 +53,7 @@ pub(super) fn lint(
         }
 
         lint_labels(catalog, rules, &mut findings);
+        lint_lookups(rules, all, &mut findings);
         lint_functions(rules, &mut findings);
         lint_strings(catalog, rules, all, &mut findings);
     }
@@ -106,6 +107,48 @@ fn lint_labels(catalog: &Catalog, policy: &Policy, findings: &mut Findings) {
                 );
                 findings.insert((text, Finding::Mistake(message)));
             }
+        }
+    }
+}
+
+/// Finds lookups of a normalized value in a list whose entries are stored as they were entered.
+fn lint_lookups(policy: &Policy, all: &[Policy], findings: &mut Findings) {
+    let program = &policy.logic.program;
+    for (index, list) in policy.sources.lists.iter().enumerate() {
+        // Addresses and numbers are parsed, so their spelling does not matter.
+        if list.matching == Matching::Network || list.number_type.is_some() {
+            continue;
+        }
+
+        let of_entries = BTreeSet::from_iter(all.iter().flat_map(|other| {
+            let uses = other.sources.lists.iter().filter(|other_list| other_list.name == list.name);
+            uses.flat_map(|other_list| other.event.normalizer(&other_list.column).functions())
+        }));
+
+        let name = &list.name;
+        let column = &list.column;
+        for (text, of_value) in program.list_lookups(index) {
+            let Some(function) = of_value.difference(&of_entries).next() else { continue };
+            let example = match *function {
+                "replace" => format!("{column}.replace(…)"),
+                _ if function.ends_with("_normal") => format!("{function}({column})"),
+                _ => format!("{column}.{function}()"),
+            };
+
+            let message = format!(
+                "`{text}` applies {function} to the value but not to the entries of {name}, so entries with \
+                 another spelling never match; normalize the list's column in [event.inputs], as in \
+                 {column} = '{example}', which also normalizes new entries"
+            );
+            findings.insert((text, Finding::Mistake(message)));
+        }
+
+        let is_mixed_case = |entry: &&String| !entry.contains('@') && **entry != entry.to_lowercase();
+        if let Some(entry) = list.initial_entries.iter().find(is_mixed_case)
+            && program.looks_up_domains(index)
+        {
+            let message = format!("entry '{entry}' would never match; write '{}'", entry.to_lowercase());
+            findings.insert((entry.clone(), Finding::Mistake(message)));
         }
     }
 }

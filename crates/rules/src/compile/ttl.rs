@@ -10,7 +10,7 @@ impl PolicyCompiler<'_> {
         let policy_offset = self.definition.policy.span().start;
         let mut has_own_window = false;
 
-        for window in policy.logic.program.lookbacks() {
+        for window in policy.logic.program.windows() {
             let history = policy.sources.entities[window.entity].histories[window.history];
             has_own_window |= history.table == policy.event.table;
 

@@ -46,22 +46,23 @@ pub(crate) struct Assignment {
     pub(crate) is_redundant: bool,
 }
 
-/// The conversion of a key that a user entered to the spelling in which its column stores it.
+/// The conversion of a key that a user entered to the spelling in which its column stores it. It holds the
+/// column's expression, and the slot that receives the key.
 #[derive(Clone, Debug, Default)]
-pub struct Normalizer(Option<Arc<Assignment>>);
+pub struct Normalizer(Option<(Arc<Assignment>, usize)>);
 
 impl Normalizer {
     /// Returns the stored spelling. Users also enter keys that are already in that spelling, so `text` is
     /// unchanged unless the expression leaves its own result unchanged.
     pub fn apply<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let assignment = match &self.0 {
-            Some(assignment) if !is_token(text) => assignment,
+        let (assignment, slot) = match &self.0 {
+            Some((assignment, slot)) if !is_token(text) => (assignment, *slot),
             _ => return text.into(),
         };
 
         let evaluate = |text: Option<&str>| {
             let mut slots = vec![Value::Null; assignment.formula.variables.iter().max()? + 1];
-            slots[assignment.slot] = text.map_or(Value::Null, Value::from);
+            slots[slot] = text.map_or(Value::Null, Value::from);
             match budget::limit(INPUT_STEPS, || assignment.formula.evaluate(&slots)) {
                 Ok(Some(Value::Varchar(result))) if !result.is_empty() => Some(result),
                 _ => None,
@@ -75,6 +76,11 @@ impl Normalizer {
                 && evaluate(None).as_ref() != Some(result)
         };
         evaluate(Some(text)).filter(is_spelling).map_or(text.into(), Cow::from)
+    }
+
+    /// Returns the names of the normalizing functions that it applies.
+    pub(crate) fn functions(&self) -> BTreeSet<&'static str> {
+        self.0.as_ref().map(|(assignment, _)| assignment.formula.normalizers()).unwrap_or_default()
     }
 }
 
@@ -137,14 +143,17 @@ impl EventTable {
             .find(|assignment| self.names[assignment.slot].eq_ignore_ascii_case(column))
     }
 
-    /// Returns the normalizer of a column. It has an effect only on a string that is computed from itself.
-    /// The expression's other fields count as missing, so that `coalesce(a, b).lower()` normalizes `a`.
+    /// Returns the normalizer of a column. It has an effect only on a string that is computed from itself, or
+    /// that is a normalized copy of another field. The expression's other fields count as missing, so that
+    /// `coalesce(a, b).lower()` normalizes `a`.
     pub fn normalizer(&self, column: &str) -> Normalizer {
-        let normalizes = |assignment: &&Arc<Assignment>| {
-            assignment.formula.kind == tollgate_cel::Kind::Text
-                && assignment.formula.variables.contains(&assignment.slot)
+        let with_slot = |assignment: &Arc<Assignment>| {
+            let Assignment { slot, formula, .. } = &**assignment;
+            let own_slot = formula.variables.contains(slot).then_some(*slot);
+            let slot = own_slot.or_else(|| formula.normalized_variable())?;
+            (formula.kind == tollgate_cel::Kind::Text).then(|| (assignment.clone(), slot))
         };
-        Normalizer(self.assignment_of(column).filter(normalizes).cloned())
+        Normalizer(self.assignment_of(column).and_then(with_slot))
     }
 
     /// Returns a comma-separated list of the columns that `before` computes differently, if there are any.

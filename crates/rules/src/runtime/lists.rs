@@ -520,6 +520,10 @@ pub fn entry_normalizer<'k>(
         uses.filter(|(_, list_use)| list_use.name == list && matching != crate::model::Matching::Network);
     let normalizers =
         Vec::from_iter(uses.map(|(policy, list_use)| policy.event.normalizer(&list_use.column)));
+    let has_domains = policies.iter().flat_map(|policy| policy.with_follow_ups()).any(|rules| {
+        let index = rules.sources.lists.iter().position(|list_use| list_use.name == list);
+        index.is_some_and(|index| rules.logic.program.looks_up_domains(index))
+    });
 
     move |entry| {
         // Policies can normalize the column differently. The first one that changes the entry wins.
@@ -528,6 +532,9 @@ pub fn entry_normalizer<'k>(
         let entry = normalized.as_deref().unwrap_or(entry);
         match key {
             Some(key) => key.token(entry).map_err(|reason| ValueError::Invalid(reason.to_string())),
+            None if has_domains && !entry.contains('@') => {
+                matching.typed_entry(&entry.to_lowercase(), number_type)
+            }
             None => matching.typed_entry(entry, number_type),
         }
     }
