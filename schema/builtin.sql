@@ -632,3 +632,26 @@ CREATE TABLE TOLLGATE_BACKLOG_ENTRIES (
   PRIMARY KEY (AT, LIST, ENTRY, UNTIL)
 ) TIERED USING TTL 400 DAYS ON COLUMN AT;
 CREATE INDEX TOLLGATE_BACKLOG_ENTRIES_BY_ENTRY ON TOLLGATE_BACKLOG_ENTRIES (ENTRY, LIST, UNTIL);
+
+-- The replies to calls with an idempotency key, in the partition that the hash selects. The leader replaces
+-- the TTL period with sessions.keep_hours.
+CREATE TABLE TOLLGATE_REPLIES (
+  HASH           VARBINARY(16)       NOT NULL,  -- of the procedure name and the key
+  AT             TIMESTAMP           NOT NULL,
+  PARAMETERS     BIGINT              NOT NULL,  -- a hash that also depends on the key
+  IS_DECLINE     TINYINT             NOT NULL,  -- 1 if REPLY is an encrypted error
+  PROCEDURE_NAME VARCHAR(1024 BYTES) NOT NULL,
+  REPLY          VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (HASH)
+) TIERED USING TTL 24 HOURS ON COLUMN AT;
+
+-- Like TOLLGATE_REPLIES, but the hashes depend on the data key. The columns of both tables must be identical.
+CREATE TABLE TOLLGATE_PROTECTED_REPLIES (
+  HASH           VARBINARY(16)       NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  PARAMETERS     BIGINT              NOT NULL,
+  IS_DECLINE     TINYINT             NOT NULL,
+  PROCEDURE_NAME VARCHAR(1024 BYTES) NOT NULL,
+  REPLY          VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (HASH)
+) TIERED USING TTL 24 HOURS ON COLUMN AT;

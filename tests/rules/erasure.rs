@@ -66,7 +66,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
 
     let first = pay(&server, JOHN, 0);
     let printed = erase(&server, &["--keep-files"]);
-    assert!(printed.contains("TOLLGATE_SESSIONS: 450 deleted") && files_contain(&server, JANE), "{printed}");
+    assert!(printed.contains("TOLLGATE_REPLIES: 450 deleted") && files_contain(&server, JANE), "{printed}");
 
     let printed = erase(&server, &["--trim-streams"]);
     assert!(printed.contains("was purged from the log"), "{printed}");

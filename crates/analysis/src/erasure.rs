@@ -20,12 +20,13 @@ use tollgate_casework::{
 use tollgate_procedures::{
     abort::Abort,
     builtin::{
-        exports,
+        exports, replies,
         tables::{
             TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateBacklogEntries,
             TollgateBacklogEntriesRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
             TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers,
-            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateSessions, TollgateSessionsRef,
+            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRepliesRef, TollgateSessions,
+            TollgateSessionsRef,
         },
     },
     procedure::Procedure,
@@ -460,13 +461,29 @@ impl<'v> Search<'_, 'v> {
     /// Searches the responses that are cached for idempotency keys.
     fn replies(&mut self, paths: &[(&Policy, &EntityPath)], ids: &DecisionIds) -> Result<(), Abort> {
         let key = self.key.clone();
+        let is_match = |text: &str| text == key || parse_id(text).is_some_and(|id| ids.contains(&id));
+        let is_reply = |procedure: &[u8], reply: &[u8]| {
+            paths
+                .iter()
+                .any(|(policy, _)| procedure.eq_ignore_ascii_case(policy.trigger.procedure.as_bytes()))
+                && embedded_strings(reply).any(is_match)
+        };
+
         self.table(self.snapshot.tables.table_id(TollgateSessions::ID), |row| {
             let session = TollgateSessionsRef::from(row);
-            let procedure = session.identity().split(|byte| *byte == 0).next();
-            let is_match = |text: &str| text == key || parse_id(text).is_some_and(|id| ids.contains(&id));
-            paths.iter().any(|(policy, _)| procedure == Some(policy.trigger.procedure.as_bytes()))
-                && embedded_strings(session.reply()).any(is_match)
-        })
+            is_reply(session.identity().split(|byte| *byte == 0).next().unwrap_or_default(), session.reply())
+        })?;
+
+        // Declines are encrypted, and only the original request can decrypt them.
+        let catalog = self.snapshot.catalog();
+        for table in replies::TABLES.into_iter().filter_map(|name| catalog.find(name)) {
+            self.table(table, |row| {
+                let row = TollgateRepliesRef::from(row);
+                row.is_decline() == 0 && is_reply(row.procedure_name().as_bytes(), row.reply())
+            })?;
+        }
+
+        Ok(())
     }
 
     /// Searches for comments on the subject, and for those that mention it. A case is deleted with its last
@@ -636,6 +653,7 @@ fn reported_name(table: &TableDef) -> Option<&str> {
         Some(DecisionTable::ReviewTimes) => Some("TOLLGATE_REVIEWS"),
         Some(kind) => Some(kind.name()),
         None if matches!(table.name.as_str(), "TOLLGATE_ACTIVE_LEDGERS" | "TOLLGATE_RELABELED") => None,
+        None if replies::is_table(table) => Some(replies::PLAIN),
         None => Some(&table.name),
     }
 }

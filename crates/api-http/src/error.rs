@@ -43,6 +43,8 @@ pub struct ApiError {
     pub cell: Option<Box<CellAddress>>,
     /// The `Retry-After` value in seconds, if the error is transient.
     pub retry_after_s: Option<u64>,
+    /// Whether this is the stored error of an earlier request with the same idempotency key.
+    pub is_replayed: bool,
 }
 
 /// The result of handling an HTTP request.
@@ -60,6 +62,7 @@ impl ApiError {
             sqlstate: None,
             cell: None,
             retry_after_s: None,
+            is_replayed: false,
         }
     }
 
@@ -118,7 +121,7 @@ impl ApiError {
 
 impl From<Failure> for ApiError {
     fn from(failure: Failure) -> ApiError {
-        let Failure { kind, parameter, text, exception, wrong_cell } = failure;
+        let Failure { kind, parameter, text, exception, wrong_cell, is_replayed } = failure;
         let cell = wrong_cell.map(|error| Box::new(CellAddress::from(&error.owner)));
         let sqlstate = exception.map(|exception| exception.error.sqlstate.into());
         let parameter = parameter.map(|parameter| parameter.name);
@@ -138,7 +141,7 @@ impl From<Failure> for ApiError {
             }
         };
 
-        ApiError { parameter, sqlstate, cell, ..ApiError::new(status, code, text) }
+        ApiError { parameter, sqlstate, cell, is_replayed, ..ApiError::new(status, code, text) }
     }
 }
 
@@ -292,10 +295,15 @@ impl From<SchemaRejection> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let ApiError { status, retry_after_s, .. } = self;
+        let ApiError { status, retry_after_s, is_replayed, .. } = self;
         let mut response = (status, axum::Json(ErrorResponse { error: self.into_details() })).into_response();
         if let Some(seconds) = retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        if is_replayed {
+            response
+                .headers_mut()
+                .insert(crate::procedures::IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
         }
 
         response

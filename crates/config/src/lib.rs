@@ -212,7 +212,7 @@ pub struct Limits {
 pub struct SessionConfig {
     #[serde(deserialize_with = "units::hours")]
     pub keep_hours: u32,
-    /// Maximum number of stored responses per partition. The oldest is evicted first.
+    /// The responses per partition that are also stored for the previous release during a rolling upgrade.
     pub rows: u64,
 }
 

@@ -77,6 +77,13 @@ impl Batch {
         let range = call.idempotency_key.as_ref()?;
         Some(&self.bytes[range.start as usize..range.end as usize])
     }
+
+    /// Like [`Batch::idempotency_key`], but ignores the key of a read. That is safe to repeat, and storing
+    /// its reply would turn it into a write.
+    #[inline]
+    pub(crate) fn effective_key(&self, call: &Call, registered: &RegisteredProcedure) -> Option<&[u8]> {
+        self.idempotency_key(call).filter(|_| !registered.procedure.read_only)
+    }
 }
 
 /// A count of calls with the same receive time, on the front end's monotonic clock.

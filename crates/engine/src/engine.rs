@@ -13,6 +13,7 @@ use crate::{
     call::PartitionId,
     commit::Pipeline,
     counters::Counters,
+    idempotency::{TablesInUse, sessions},
     job::{Job, Work},
     limits,
     partition::{FatalError, Partition, PartitionState, events::PartitionEvent},
@@ -50,6 +51,10 @@ pub struct Engine {
     lagging: PartitionSet,
     /// The partitions that have rows on disk.
     tiered: PartitionSet,
+    /// The union of [`Slot::tables_in_use`].
+    tables_in_use: TablesInUse,
+    /// A token that the queued visit of [`Engine::convert_sessions`] holds.
+    conversion: Arc<()>,
     /// The time at which [`Partition::expire_global`] is due, as of the last visit of partition 0.
     global_expiry_due_us: i64,
     /// The total weight of the work that is neither running nor finished.
@@ -76,6 +81,8 @@ struct Slot {
     delayed_bytes: usize,
     /// The entry that further single-partition calls of the current submission can join.
     tail: Option<EntryId>,
+    /// The value of [`Partition::tables_in_use`] when a job last returned the partition.
+    tables_in_use: TablesInUse,
 }
 
 /// A monotonic clock in nanoseconds, supplied by the caller and used only for statistics.
@@ -127,6 +134,8 @@ impl Engine {
             leader_epoch: None,
             unready: PartitionSet::EMPTY,
             lagging: PartitionSet::EMPTY,
+            tables_in_use: TablesInUse::UNKNOWN,
+            conversion: Arc::default(),
             global_expiry_due_us: i64::MIN,
             waiting_weight: 0,
             queued_bytes: 0,
@@ -162,6 +171,11 @@ impl Engine {
                 // The node reports that it serves only once every partition has applied its backlog.
                 self.unready = self.all_partitions();
                 self.lagging = self.all_partitions();
+
+                self.tables_in_use = TablesInUse::UNKNOWN;
+                for slot in &mut self.slots {
+                    slot.tables_in_use = TablesInUse::UNKNOWN;
+                }
             }
             LogEvent::EpochEnd => self.step_down(),
             LogEvent::ReadIndexConfirmed(number) => self.pipeline.confirm(*number),
@@ -295,6 +309,27 @@ impl Engine {
         self.is_serving() && now_us >= self.global_expiry_due_us
     }
 
+    /// Queues the conversion of some rows of `TOLLGATE_SESSIONS`, if any are due. See
+    /// [`Partition::retain_sessions`].
+    pub fn convert_sessions(&mut self) {
+        if !self.has_excess_sessions() || Arc::strong_count(&self.conversion) > 1 {
+            return;
+        }
+
+        let registry = self.registry.clone();
+        let ring = self.ring.clone();
+        let mut token = Some(self.conversion.clone());
+        let visit = Visit::together(self.all_partitions(), move |partitions| {
+            let _token = token.take();
+            sessions::convert(partitions, &registry.get(), &ring);
+        });
+        self.visit(Visit { is_ordered: false, weight: 0, ..visit });
+    }
+
+    fn has_excess_sessions(&self) -> bool {
+        self.is_serving() && self.tables_in_use.excess_sessions
+    }
+
     /// Advances the timers by one tick.
     pub fn tick(&mut self) {
         self.queue.tick();
@@ -305,7 +340,8 @@ impl Engine {
 
     /// Returns whether any work in progress depends on regular ticks.
     pub fn needs_ticks(&self) -> bool {
-        let is_busy = self.waiting_weight > 0 || self.pipeline.rounds_in_flight() > 0;
+        let is_busy =
+            self.waiting_weight > 0 || self.pipeline.rounds_in_flight() > 0 || self.has_excess_sessions();
         is_busy || !self.long_partitions().is_empty() || self.partitions().any(Partition::needs_ticks)
     }
 }

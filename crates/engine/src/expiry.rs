@@ -1,4 +1,4 @@
-//! Expiry of rows in `USING TTL` tables, old stream rows and old idempotency sessions.
+//! Expiry of rows in `USING TTL` tables, old stream rows and the replies for idempotency keys.
 //!
 //! The leader advances each table's cutoff in an ordinary transaction. See [`expire`]. The tables are
 //! consistent after every such transaction, so a TTL can change at any time:
@@ -12,8 +12,8 @@
 #[cfg(test)]
 mod decision_tests;
 
-use crate::{idempotency, limits};
-use tollgate_procedures::builtin::{self, exports, imports, lake};
+use crate::idempotency::sessions;
+use tollgate_procedures::builtin::{self, exports, imports, lake, replies};
 use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
     catalog::{Catalog, JOURNAL_STREAM, TableId, TableKind, Ttl},
@@ -23,12 +23,12 @@ use tollgate_schema::{
 };
 use tollgate_storage::{Expired, Store, dynamic, expire, replicated, tier::DiskError};
 
-/// Retention limits for streams and idempotency sessions.
+/// Retention limits for streams and idempotency keys.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Retention {
     /// The number of rows to retain per stream and partition.
     pub stream_rows: u64,
-    /// The lifetime of an idempotency session.
+    /// The lifetime of the reply for an idempotency key.
     pub sessions_us: i64,
     pub exports: Vec<ExportRetention>,
     /// The maximum number of rows per stream and partition that are retained for a webhook.
@@ -124,6 +124,8 @@ struct TtlTable {
     ttl: Ttl,
     is_global: bool,
     is_replicated: bool,
+    /// Whether [`Retention::sessions_us`] determines the period.
+    holds_replies: bool,
     /// Whether the table is replicated and had no expired rows at the last tick, so that locking all
     /// partitions would be pointless.
     is_idle: bool,
@@ -244,8 +246,12 @@ impl Expiry {
                 self.tables[position].set_limit(reached_us);
             }
 
-            // The clock may have been set back.
             let expiring = &mut self.tables[position];
+            if expiring.holds_replies {
+                expiring.ttl.period_us = retention.sessions_us;
+            }
+
+            // The clock may have been set back.
             expiring.due_us = expiring.due_us.min(now_us.saturating_add(expiring.interval_us()));
             if !expiring.is_global {
                 TtlTable::run(&mut [expiring], &mut [&mut *store], now_us);
@@ -263,11 +269,7 @@ impl Expiry {
             return;
         }
 
-        idempotency::expire(
-            store,
-            now_us.saturating_sub(retention.sessions_us),
-            limits::SESSIONS_EXPIRED_PER_TICK_MAX,
-        );
+        sessions::expire(store, now_us.saturating_sub(retention.sessions_us));
     }
 
     /// Enforces the row limit of streams, which does not depend on time.
@@ -342,6 +344,7 @@ impl TtlTable {
             ttl,
             is_global,
             is_replicated: catalog.is_replicated(table),
+            holds_replies: replies::is_table(def),
             is_idle: false,
             waits_for_imports: table_of(DecisionTable::Decisions, table).is_some() || is_lists,
             import_margin_us: if is_lists { imports::LATENESS_US_MAX } else { 0 },

@@ -55,6 +55,8 @@ pub struct Failure {
     pub exception: Option<Box<Exception>>,
     /// The owner of the key, if the kind is [`FailureKind::WrongCell`].
     pub wrong_cell: Option<Box<WrongCell>>,
+    /// Whether this is the stored failure of an earlier call with the same idempotency key.
+    pub is_replayed: bool,
 }
 
 /// The handle and failure of a call.
@@ -62,7 +64,14 @@ pub type FailedCall = (i64, Failure);
 
 impl Failure {
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Failure {
-        Failure { kind, parameter: None, text: text.into(), exception: None, wrong_cell: None }
+        Failure {
+            kind,
+            parameter: None,
+            text: text.into(),
+            exception: None,
+            wrong_cell: None,
+            is_replayed: false,
+        }
     }
 
     /// Creates the failure of a write that is rejected because of `shortage`.

@@ -1,53 +1,77 @@
-//! Idempotency keys: a call with a key runs once, and a retry gets the stored reply.
+//! Idempotency keys: a call with a key runs once, and a retry gets the stored reply or decline.
 //!
-//! The reply is stored as a *session*, a row of `TOLLGATE_SESSIONS`. The call's own transaction writes the
-//! row, so it commits atomically with the call's effects. The row is in the partition that ran the call.
-//! Multi-partition calls use partition 0 or, for a policy, the event's partition.
+//! The call's own transaction stores the reply, so it commits atomically with the call's effects. The row is
+//! identified by a hash of the procedure name and the key, which also selects its partition. No schema change
+//! can therefore separate a retry from its reply. Rows move to disk, and leave only when they expire.
 //!
-//! An aborted call stores no reply and can be retried. Sessions are deleted oldest first, when they expire or
-//! exceed the row limit.
+//! A key can contain a card number, and those are easy to enumerate. If the database has a data key, the hash
+//! therefore depends on it. Rows from before that key existed are in a table of their own, so that calls stop
+//! looking for them once it is empty.
 
-use ring::digest::{self, SHA256};
-use std::ops::Bound;
-use tollgate_procedures::builtin::SESSIONS;
-use tollgate_schema::{codec::frame, record::column_value, row::RowRef, types::Type, value::Value};
+mod decline;
+pub(crate) mod sessions;
+
+pub(crate) use decline::is_decline;
+
+use crate::{call::PartitionId, failure::Failure};
+use ring::digest::{Context, SHA256};
+use tollgate_procedures::builtin::{self, SESSIONS, replies, tables::TollgateRepliesRef};
+use tollgate_rules::formats::tokens::TokenKey;
+use tollgate_schema::{catalog::TableId, codec::frame, ring::Ring, value::Value};
 use tollgate_storage::{
     Store,
     dynamic::{self, DynamicError},
     key,
+    tier::DiskError,
 };
 
 /// The error message for a key that is reused with different parameters.
 pub const REUSED: &str = "the idempotency key was already used with different parameters";
 
-/// The columns of `TOLLGATE_SESSIONS`.
-const IDENTITY: usize = 0;
-const PARAMETERS: usize = 2;
-const REPLY: usize = 3;
-/// Position of the table's index on the timestamp column.
-const BY_TIME: usize = 0;
+/// The size of the stored part of a hash.
+const HASH_BYTES: usize = 16;
 
 /// The result of looking up an idempotency key.
 #[derive(Debug, PartialEq, Eq)]
-pub enum KeyState {
+pub(crate) enum KeyState {
     /// The key has not been used.
     Unused,
     /// The key was used with the same parameters and produced this reply.
     Reply(StoredReply),
+    /// The key was used with the same parameters, and the procedure declined the call.
+    Declined(Failure),
     /// The key was used with different parameters.
     Conflict,
 }
 
+impl KeyState {
+    /// Continues a search in another table, unless this state is the outcome of the same call.
+    pub(crate) fn or_else(self, find: impl FnOnce() -> KeyState) -> KeyState {
+        match self {
+            KeyState::Unused => find(),
+            KeyState::Conflict => match find() {
+                KeyState::Unused => KeyState::Conflict,
+                found => found,
+            },
+            found => found,
+        }
+    }
+}
+
 /// A response frame without its length, version and handle.
-#[derive(Debug, PartialEq, Eq)]
-pub struct StoredReply(Vec<u8>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredReply(Vec<u8>);
 
 impl StoredReply {
     /// Size of the frame prefix that is not stored: length, version and handle.
     const PREFIX_BYTES: usize = 4 + 1 + 8;
 
+    pub(crate) fn from_frame(frame: &[u8]) -> StoredReply {
+        StoredReply(frame[StoredReply::PREFIX_BYTES..].to_vec())
+    }
+
     /// Appends the reply to `out` as a complete frame with the given handle.
-    pub fn write(&self, out: &mut Vec<u8>, handle: i64) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>, handle: i64) {
         let start = frame::begin(out);
         out.push(0);
         out.extend_from_slice(&handle.to_be_bytes());
@@ -56,209 +80,210 @@ impl StoredReply {
     }
 }
 
-/// Builds a session's identity from the procedure name and the idempotency key.
-fn identity(procedure: &str, key: &[u8]) -> Vec<u8> {
-    [procedure.as_bytes(), &[0], key].concat()
+/// The hash of a procedure name and an idempotency key. Only its first half is stored. The second half salts
+/// everything else in the row, which therefore reveals nothing to someone who cannot compute the hash.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyHash {
+    bytes: [u8; 32],
+    table: &'static str,
 }
 
-/// Hashes a parameter set. The result is non-negative, so it never equals the NULL sentinel.
-fn digest(parameters: &[u8]) -> i64 {
-    let digest = digest::digest(&SHA256, parameters);
-    let first = digest.as_ref().first_chunk().expect("a digest has 32 bytes");
-    i64::from_be_bytes(*first) & i64::MAX
-}
-
-/// Looks up the idempotency key of a call.
-pub fn find(store: &Store, procedure: &str, key: &[u8], parameters: &[u8]) -> KeyState {
-    let Some(id) = store.find(SESSIONS, &primary_key(&identity(procedure, key))) else {
-        return KeyState::Unused;
-    };
-
-    let def = store.catalog().table(SESSIONS);
-    let row = store.row(SESSIONS, id);
-    if column_value(def, row, PARAMETERS) != Value::BigInt(digest(parameters)) {
-        return KeyState::Conflict;
+impl KeyHash {
+    /// Returns the hash that does not depend on a data key.
+    pub(crate) fn plain(procedure: &str, key: &[u8]) -> KeyHash {
+        // Calls ignore the case of the name, and a replacement of the procedure can change it.
+        let name = procedure.to_ascii_lowercase();
+        KeyHash { bytes: sha256(&[name.as_bytes(), &[0], key]), table: replies::PLAIN }
     }
 
-    let Value::Varbinary(reply) = column_value(def, row, REPLY) else { unreachable!("REPLY is NOT NULL") };
-    KeyState::Reply(StoredReply(reply))
+    /// Converts a plain hash to the one under which new rows are stored.
+    pub(crate) fn protect(self, data_key: Option<&TokenKey>) -> KeyHash {
+        debug_assert_eq!(self.table, replies::PLAIN, "the hash is already protected");
+
+        let Some(data_key) = data_key else { return self };
+        KeyHash { bytes: data_key.sign_idempotency_key(&self.bytes), table: replies::PROTECTED }
+    }
+
+    pub(crate) fn stored(&self) -> [u8; HASH_BYTES] {
+        *self.bytes.first_chunk().expect("the stored part is a prefix")
+    }
+
+    /// Returns what to store instead if a call with other parameters has the same key. That happens only to
+    /// [`sessions`], whose keys are unique per partition.
+    fn overflow(&self, stored_parameters: i64) -> [u8; HASH_BYTES] {
+        let mut hash = self.stored();
+        hash[HASH_BYTES / 2..].copy_from_slice(&stored_parameters.to_be_bytes());
+        hash
+    }
+
+    pub(crate) fn partition(&self, ring: &Ring) -> PartitionId {
+        replies::partition_of(ring, &self.stored())
+    }
+
+    /// Returns the table of the row, or `None` if no leader has created it yet.
+    pub(crate) fn table(&self, store: &Store) -> Option<TableId> {
+        store.catalog().find(self.table)
+    }
 }
 
-/// A successful call whose reply is to be stored.
-#[derive(Clone, Copy, Debug)]
-pub struct CommittedCall<'a> {
+/// A call with an idempotency key.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyedCall<'a> {
     pub procedure: &'a str,
-    pub key: &'a [u8],
-    pub parameters: &'a [u8],
-    pub timestamp_us: i64,
+    pub hash: KeyHash,
+    /// The [`digest`] of the parameters.
+    pub parameters: i64,
+    /// The partition that the caller of a directed procedure chose. It counts as a parameter.
+    pub destination: Option<PartitionId>,
 }
 
-/// Stores the complete response frame of a call with an unused key. If the table already has `rows_max`
-/// sessions, the oldest is evicted.
-///
-/// # Errors
-///
-/// Fails if the row cannot be inserted, for example because the reply is too large.
-pub fn store_reply(
-    store: &mut Store,
-    call: CommittedCall<'_>,
-    reply: &[u8],
-    rows_max: u64,
-) -> Result<(), DynamicError> {
-    if store.count(SESSIONS) >= rows_max.max(1) {
-        delete_before(store, None, 1)?;
+impl KeyedCall<'_> {
+    /// Derives a value from the key and the parameters, which is unrelated to those for other purposes.
+    fn derive(&self, purpose: &[u8]) -> [u8; 32] {
+        let destination = self.destination.unwrap_or(PartitionId::MAX).to_be_bytes();
+        sha256(&[&self.hash.bytes, &self.parameters.to_be_bytes(), &destination, purpose])
     }
 
-    let row = [
-        Value::Varbinary(identity(call.procedure, call.key)),
-        Value::Timestamp(call.timestamp_us),
-        Value::BigInt(digest(call.parameters)),
-        Value::Varbinary(reply[StoredReply::PREFIX_BYTES..].to_vec()),
-    ];
-    dynamic::insert(store, SESSIONS, &row, call.timestamp_us)
-}
+    fn stored_parameters(&self) -> i64 {
+        non_negative(&self.derive(b"parameters"))
+    }
 
-/// Deletes up to `rows_max` sessions stored before `before_us`, oldest first. Returns the number deleted.
-pub fn expire(store: &mut Store, before_us: i64, rows_max: usize) -> usize {
-    delete_before(store, Some(before_us), rows_max).expect("the sessions table has no views that could fail")
-}
-
-fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> Result<usize, DynamicError> {
-    let mut bound = Vec::new();
-    let to = match before_us {
-        None => Bound::Unbounded,
-        Some(time_us) => {
-            key::push_integer(time_us, Type::Timestamp, &mut bound);
-            Bound::Excluded(bound.as_slice())
+    /// Looks up the call in the store of its hash's partition. This may read the disk.
+    pub(crate) fn find(&self, store: &Store) -> KeyState {
+        match self.find_at(store, &self.hash.stored()) {
+            KeyState::Conflict => KeyState::Conflict
+                .or_else(|| self.find_at(store, &self.hash.overflow(self.stored_parameters()))),
+            state => state,
         }
-    };
-
-    // Collect the keys first, because deleting changes the index that is being scanned.
-    let oldest = store.index_range(SESSIONS, BY_TIME, Bound::Unbounded, to).take(rows_max);
-    let identities: Vec<Vec<u8>> = oldest.map(|row| primary_key(identity_of(row))).collect();
-    for identity in &identities {
-        let id = store.find(SESSIONS, identity).expect("indexed rows exist");
-        store.delete(SESSIONS, id)?;
     }
 
-    Ok(identities.len())
+    fn find_at(&self, store: &Store, hash: &[u8]) -> KeyState {
+        let Some(table) = self.hash.table(store) else { return KeyState::Unused };
+        let Some(id) = store.find(table, &primary_key(hash)) else { return KeyState::Unused };
+
+        let row = TollgateRepliesRef::from(store.row(table, id));
+        if row.parameters() != self.stored_parameters() {
+            KeyState::Conflict
+        } else if row.is_decline() == 0 {
+            KeyState::Reply(StoredReply(row.reply().to_vec()))
+        } else {
+            KeyState::Declined(decline::decrypt(row.reply(), &self.derive(b"decline"), row.at()))
+        }
+    }
+
+    /// Stores the reply of a call whose key is unused.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the row cannot be inserted, for example because the reply is too large.
+    pub(crate) fn store_reply(
+        &self,
+        store: &mut Store,
+        reply: StoredReply,
+        at_us: i64,
+    ) -> Result<(), DynamicError> {
+        let row = self.row(self.hash.stored(), at_us, false, reply.0);
+        dynamic::insert(store, self.existing_table(store), &row, at_us)
+    }
+
+    /// Like [`KeyedCall::store_reply`], for a [decline](is_decline).
+    pub(crate) fn store_decline(
+        &self,
+        store: &mut Store,
+        failure: &Failure,
+        at_us: i64,
+    ) -> Result<(), DynamicError> {
+        let encrypted = decline::encrypt(failure, &self.derive(b"decline"), at_us);
+        let row = self.row(self.hash.stored(), at_us, true, encrypted);
+        dynamic::insert(store, self.existing_table(store), &row, at_us)
+    }
+
+    fn existing_table(&self, store: &Store) -> TableId {
+        self.hash.table(store).expect("the caller has checked that the table exists")
+    }
+
+    fn row(&self, hash: [u8; HASH_BYTES], at_us: i64, is_decline: bool, reply: Vec<u8>) -> [Value; 6] {
+        [
+            Value::Varbinary(hash.to_vec()),
+            Value::Timestamp(at_us),
+            Value::BigInt(self.stored_parameters()),
+            Value::TinyInt(is_decline.into()),
+            self.procedure.into(),
+            Value::Varbinary(reply),
+        ]
+    }
 }
 
-fn identity_of(row: RowRef<'_>) -> &[u8] {
-    // The identity is the row's first variable-length value.
-    row.tail_value(IDENTITY).expect("an identity is not NULL")
+/// The tables in which one or more partitions may have replies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TablesInUse {
+    pub plain: bool,
+    pub protected: bool,
+    /// Whether there are [`sessions`], or new calls must write them.
+    pub sessions: bool,
+    /// Whether some sessions are due to be converted.
+    pub excess_sessions: bool,
 }
 
-fn primary_key(identity: &[u8]) -> Vec<u8> {
-    let mut encoded = Vec::with_capacity(identity.len() + 4);
-    key::push_text(Some(identity), &mut encoded);
+impl TablesInUse {
+    /// The value for a partition that has not been examined. It makes a call lock, and so examine, them all.
+    pub(crate) const UNKNOWN: TablesInUse =
+        TablesInUse { plain: false, protected: false, sessions: true, excess_sessions: false };
+
+    /// Examines a store. See [`Partition::retain_sessions`](crate::partition::Partition::retain_sessions) for
+    /// `sessions_max`.
+    pub(crate) fn of(store: &Store, sessions_max: Option<u64>) -> TablesInUse {
+        // The estimate is cheap, but can be 0 while a few rows remain on disk.
+        let is_empty = |table| {
+            store.estimated_count(table) == 0 && DiskError::catch(|| store.is_empty(table)).unwrap_or(false)
+        };
+        let has_rows = |name| store.catalog().find(name).is_some_and(|table| !is_empty(table));
+        let sessions = if builtin::has_tables(store) { store.count(SESSIONS) } else { 0 };
+
+        TablesInUse {
+            plain: has_rows(replies::PLAIN),
+            protected: has_rows(replies::PROTECTED),
+            sessions: sessions > 0 || sessions_max > Some(0),
+            excess_sessions: sessions_max.is_some_and(|max| sessions > max),
+        }
+    }
+
+    /// Returns whether the table of `hash` is in use.
+    pub(crate) fn contains(self, hash: &KeyHash) -> bool {
+        if hash.table == replies::PLAIN { self.plain } else { self.protected }
+    }
+
+    pub(crate) fn union(self, other: TablesInUse) -> TablesInUse {
+        TablesInUse {
+            plain: self.plain || other.plain,
+            protected: self.protected || other.protected,
+            sessions: self.sessions || other.sessions,
+            excess_sessions: self.excess_sessions || other.excess_sessions,
+        }
+    }
+}
+
+/// Hashes a parameter set.
+pub(crate) fn digest(parameters: &[u8]) -> i64 {
+    non_negative(&sha256(&[parameters]))
+}
+
+/// Shortens a hash to a value that never equals the NULL sentinel.
+fn non_negative(hash: &[u8; 32]) -> i64 {
+    i64::from_be_bytes(*hash.first_chunk().expect("the hash has 32 bytes")) & i64::MAX
+}
+
+fn sha256(parts: &[&[u8]]) -> [u8; 32] {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(part);
+    }
+
+    context.finish().as_ref().try_into().expect("a SHA-256 hash has 32 bytes")
+}
+
+fn primary_key(value: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(value.len() + 4);
+    key::push_text(Some(value), &mut encoded);
     encoded
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::{RngExt, SeedableRng, rngs::SmallRng};
-    use std::{collections::BTreeMap, sync::Arc};
-    use tollgate_schema::codec::response::{self, Tables};
-
-    fn frame_of(handle: i64, variant: u8) -> Vec<u8> {
-        let mut out = Vec::new();
-        response::write_failure(&mut out, handle, tollgate_schema::codec::status::Status::UserAbort, "x");
-        let mut frame = Vec::new();
-        response::write_success(&mut frame, handle, Tables { count: 0, bytes: &[] });
-        if variant == 0 { out } else { frame }
-    }
-
-    type Identity = (String, Vec<u8>);
-
-    /// The expected timestamp, parameters and reply variant for each procedure and key.
-    #[derive(Default)]
-    struct Model(BTreeMap<Identity, (i64, Vec<u8>, u8)>);
-
-    impl Model {
-        fn oldest(&self) -> Option<Identity> {
-            self.0.iter().min_by_key(|(_, (at, _, _))| *at).map(|(identity, _)| identity.clone())
-        }
-    }
-
-    /// Compares random calls, expiry and rollbacks with a map-based model.
-    #[test]
-    fn sessions_match_bounded_map_model() {
-        for seed in 0..20 {
-            let mut rng = SmallRng::seed_from_u64(seed);
-            let mut store = Store::new(Arc::new(tollgate_procedures::builtin::catalog()));
-            let mut model = Model::default();
-            let mut now_us = 1_000_000;
-            let mut repeated = 0;
-
-            for _ in 0..2000 {
-                now_us += rng.random_range(1..1000);
-                if rng.random_ratio(1, 10) {
-                    let before_us = now_us - rng.random_range(0..40_000);
-                    let rows_max = rng.random_range(0..20);
-                    let deleted = expire(&mut store, before_us, rows_max);
-                    let mut expected = 0;
-                    while expected < rows_max
-                        && let Some(oldest) = model.oldest().filter(|oldest| model.0[oldest].0 < before_us)
-                    {
-                        model.0.remove(&oldest);
-                        expected += 1;
-                    }
-
-                    assert_eq!(deleted, expected);
-                }
-
-                let procedure = ["Pay", "Refund", ""][rng.random_range(0..3)];
-                let key: Vec<u8> = vec![rng.random_range(0..3); rng.random_range(0..8)];
-                let parameters = vec![rng.random_range(0..2); 3];
-                let identity = (procedure.to_string(), key.clone());
-                let state = find(&store, procedure, &key, &parameters);
-
-                match model.0.get(&identity) {
-                    None => assert_eq!(state, KeyState::Unused),
-                    Some((_, stored, _)) if *stored != parameters => assert_eq!(state, KeyState::Conflict),
-                    Some((_, _, variant)) => {
-                        let KeyState::Reply(reply) = state else { panic!("{state:?}") };
-                        let mut frame = Vec::new();
-                        reply.write(&mut frame, -7);
-                        assert_eq!(frame, frame_of(-7, *variant));
-                        repeated += 1;
-                    }
-                }
-
-                if model.0.contains_key(&identity) {
-                    continue;
-                }
-
-                let variant = rng.random_range(0..2);
-                let call =
-                    CommittedCall { procedure, key: &key, parameters: &parameters, timestamp_us: now_us };
-                let mark = store.mark();
-                store_reply(&mut store, call, &frame_of(3, variant), 30).unwrap();
-
-                if rng.random_ratio(1, 4) {
-                    store.rollback_to(mark);
-                    continue;
-                }
-                if model.0.len() == 30 {
-                    let oldest = model.oldest().unwrap();
-                    model.0.remove(&oldest);
-                }
-
-                model.0.insert(identity, (now_us, parameters, variant));
-                assert_eq!(store.count(SESSIONS), model.0.len() as u64);
-            }
-
-            assert!(repeated > 100, "only {repeated} retries");
-        }
-    }
-
-    #[test]
-    fn oversized_reply_is_rejected() {
-        let mut store = Store::new(Arc::new(tollgate_procedures::builtin::catalog()));
-        let call = CommittedCall { procedure: "P", key: b"k", parameters: b"", timestamp_us: 1 };
-        assert!(store_reply(&mut store, call, &vec![0; (1 << 20) + 100], 10).is_err());
-        assert_eq!(find(&store, "P", b"k", b""), KeyState::Unused);
-    }
 }

@@ -1,6 +1,7 @@
 //! A job: queued work together with the partitions that it has locked. A job owns its partitions while it
 //! runs, so any thread can run it without access to the [`Engine`](crate::engine::Engine).
 
+mod deduplication;
 mod forwarded;
 mod ingest;
 mod transaction;
@@ -11,6 +12,7 @@ use crate::{
     counters::{JobCounters, Sample},
     engine::Stopwatch,
     failure::{Failure, FailureKind},
+    idempotency::TablesInUse,
     ingest_batch::IngestReader,
     limits,
     long_calls::ShortProcedures,
@@ -122,6 +124,8 @@ pub struct Job {
     pub(crate) partitions: Vec<Option<Box<Partition>>>,
     pub(crate) held: PartitionSet,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
+    /// The tables that had replies in any partition when the job was assigned.
+    pub(crate) tables_in_use: TablesInUse,
     pub(crate) assignments: Vec<Assignment>,
     /// For each assignment, the number of calls that finished and the reason that the next one did not.
     pub(crate) progress: Vec<(usize, Option<Restart>)>,
@@ -156,6 +160,7 @@ impl Job {
             ring,
             held: PartitionSet::EMPTY,
             leader_epoch: None,
+            tables_in_use: TablesInUse::UNKNOWN,
             assignments: Vec::new(),
             progress: Vec::new(),
             replies: Replies::default(),
@@ -247,6 +252,10 @@ impl Job {
 
         for id in self.held.iter() {
             self.partition(id).prepare_drain();
+            // This can read the disk, so it must not be left to the engine, which other threads wait for.
+            if let Some(epoch) = self.leader_epoch {
+                self.partition(id).tables_in_use(epoch);
+            }
         }
 
         if let Some((stopwatch, started_ns)) = started {
@@ -299,8 +308,18 @@ impl Job {
                 // Another version of the policy may take the ID from another field.
                 let routed = work.routed.as_ref().filter(|(serial, _)| *serial == registered.serial);
                 let decision_id = routed.and_then(|(_, event)| event.decision_id);
-                let request =
-                    Request { registered, batch, call, scope: &scope, now_us, decision_id, queued_us: None };
+                let request = Request {
+                    registered,
+                    batch,
+                    call,
+                    scope: &scope,
+                    now_us,
+                    decision_id,
+                    queued_us: None,
+                    key: None,
+                };
+                let key = self.key_of(&request);
+                let request = Request { key: key.as_ref(), ..request };
                 if let Some(since_us) = work.waiting_since_us {
                     self.build_windows(&request, work, since_us)?;
                 }
@@ -378,6 +397,7 @@ impl Job {
 
         // A call is parked at most once, so it makes progress even if its rows leave the cache again.
         if work.is_keyed && !work.was_parked {
+            let mut reads = Vec::from_iter(self.read_for_key(request));
             let mut held = request.scope.ids.iter().flat_map(|id| &self.partitions[usize::from(*id)]);
             if let Some(policy) = &request.registered.policy
                 && held.any(|partition| partition.store().is_tiered())
@@ -387,16 +407,16 @@ impl Job {
                 let missing = |parameters| {
                     read_ahead::missing(policy, &self.ring, stores, parameters, decision_id, now_us)
                 };
-                let reads = match request.call.payload_kind {
+                reads.extend(match request.call.payload_kind {
                     PayloadKind::Parameters => missing(request.parameters()),
                     PayloadKind::Ingest => {
                         let (_, records) = IngestReader::new(request.parameters());
                         records.filter_map(|record| record.call.parameters()).flat_map(missing).collect()
                     }
-                };
-                if !reads.is_empty() {
-                    return Err(Restart::After(reads));
-                }
+                });
+            }
+            if !reads.is_empty() {
+                return Err(Restart::After(reads));
             }
         }
 
@@ -453,6 +473,7 @@ struct Request<'a> {
     decision_id: Option<[u8; 16]>,
     /// The timestamp of the call's record, if it is imported.
     queued_us: Option<i64>,
+    key: Option<&'a deduplication::Key<'a>>,
 }
 
 impl<'a> Request<'a> {

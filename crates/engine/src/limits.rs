@@ -23,11 +23,11 @@ pub const ROUND_EFFECT_BYTES_MAX: usize = 256 << 20;
 /// Maximum total size of the calls queued behind a long call. Further calls get a retryable error.
 pub const LONG_CALL_WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// Default limit on idempotency sessions per partition. At the limit, the oldest is evicted.
-pub const SESSIONS_MAX: u64 = 250_000;
+/// Maximum number of rows of `TOLLGATE_SESSIONS` that one transaction deletes or converts.
+pub const SESSIONS_PER_TICK_MAX: usize = 1_000;
 
-/// Maximum number of expired sessions deleted per partition and tick.
-pub const SESSIONS_EXPIRED_PER_TICK_MAX: usize = 1_000;
+/// The size of the converted rows of `TOLLGATE_SESSIONS` at which a transaction ends early.
+pub const SESSION_BYTES_PER_TICK_MAX: usize = 1 << 20;
 
 /// Ticks for which a former leader waits for the outcome of its uncommitted blocks (two seconds). After that,
 /// their calls fail with an unknown outcome.

@@ -13,12 +13,15 @@ use crate::{
     expiry::{Expiry, ExpiryCounts, Retention},
     failure::{Failure, FailureKind},
     high_watermarks::{HighWatermarks, PartitionHighWatermarks, WatermarkAdvance},
-    limits,
+    idempotency::{KeyHash, TablesInUse},
     round::RoundError,
 };
 use events::PartitionEvent;
 use std::sync::Arc;
-use tollgate_cluster::{consensus::Digest, replica::Position};
+use tollgate_cluster::{
+    consensus::{Digest, LeaderEpoch},
+    replica::Position,
+};
 use tollgate_procedures::{
     builtin::{logs, streams},
     transaction::Decision,
@@ -100,8 +103,10 @@ pub struct Partition {
     unpublished_logs: Vec<logs::LogEnd>,
     /// The high watermarks of the transactions whose effects have not been drained.
     advance: WatermarkAdvance,
-    /// Maximum number of idempotency sessions.
-    pub sessions_max: u64,
+    /// See [`Partition::retain_sessions`].
+    sessions_max: Option<u64>,
+    /// The cached result of [`Partition::tables_in_use`].
+    tables_in_use: Option<(LeaderEpoch, TablesInUse)>,
     /// The value of `limits.transaction_disk_rows`.
     pub disk_rows_max: u64,
     /// The receiver of the read snapshots that are used to compare replicas.
@@ -185,7 +190,8 @@ impl Partition {
             watermarks: None,
             unpublished_logs: Vec::new(),
             advance: WatermarkAdvance::default(),
-            sessions_max: limits::SESSIONS_MAX,
+            sessions_max: None,
+            tables_in_use: None,
             disk_rows_max: 0,
             digest_publisher: None,
         }
@@ -241,6 +247,42 @@ impl Partition {
         now_us.max(self.last_timestamp_us + 1)
     }
 
+    /// Sets the number of replies to retain in `TOLLGATE_SESSIONS`, for the members of a cluster that read no
+    /// other table. It is 0 if there are none. Until this is called, such rows are neither written nor
+    /// converted.
+    pub fn retain_sessions(&mut self, rows: u64) {
+        self.sessions_max = Some(rows);
+        self.forget_tables_in_use();
+    }
+
+    pub(crate) fn sessions_max(&self) -> Option<u64> {
+        self.sessions_max
+    }
+
+    /// Returns the tables in which this partition may have replies for idempotency keys.
+    #[inline]
+    pub(crate) fn tables_in_use(&mut self, epoch: LeaderEpoch) -> TablesInUse {
+        // Between two epochs, other leaders may have written.
+        if let Some((known_epoch, tables)) = self.tables_in_use
+            && known_epoch == epoch
+        {
+            return tables;
+        }
+
+        let tables = TablesInUse::of(&self.store, self.sessions_max);
+        self.tables_in_use = Some((epoch, tables));
+        tables
+    }
+
+    pub(crate) fn forget_tables_in_use(&mut self) {
+        self.tables_in_use = None;
+    }
+
+    /// Keeps [`Partition::tables_in_use`] correct when a reply is stored under `hash`.
+    pub(crate) fn before_reply(&mut self, hash: &KeyHash) {
+        self.tables_in_use.take_if(|(_, tables)| !tables.contains(hash));
+    }
+
     /// Rebinds the procedures if this partition has another catalog than `registry`. Returns whether it did.
     pub fn sync_registry(&self, registry: &SharedRegistry) -> bool {
         let catalog = self.store.catalog();
@@ -269,6 +311,8 @@ impl Partition {
         } else {
             self.expiry.trim_streams(&mut self.store, retention);
         }
+
+        self.forget_tables_in_use();
 
         // An idle partition must not write a block on every tick.
         if self.store.mark() != savepoint {

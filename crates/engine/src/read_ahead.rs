@@ -1,11 +1,14 @@
-//! Reads a decision's rows from disk before it runs. Meanwhile the call is *parked*: it holds no locks, and
+//! Reads a call's rows from disk before it runs. Meanwhile the call is *parked*: it holds no locks, and
 //! delays only the calls that must run after it. Reading ahead only fills a cache and never affects results.
 
-use crate::{partition::Partition, prefetch::Stores, queue::EntryId};
+use crate::{idempotency::KeyHash, partition::Partition, prefetch::Stores, queue::EntryId};
 use std::ops::RangeInclusive;
 use tollgate_rules::{Policy, model::DecisionId, runtime::routing::KeyRead};
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
-use tollgate_storage::tier::ReadAhead;
+use tollgate_storage::{
+    Store,
+    tier::{ALL_TIMES, ReadAhead},
+};
 
 pub(crate) struct DiskRead {
     disk: ReadAhead,
@@ -30,6 +33,18 @@ impl ParkedCall {
             }
         }
     }
+}
+
+/// Returns the read of the row that may have the reply for an idempotency key, unless a filter rules it out.
+pub(crate) fn missing_reply(store: &Store, hash: &KeyHash) -> Option<DiskRead> {
+    if !store.is_tiered() {
+        return None;
+    }
+
+    let table = hash.table(store)?;
+    let key = Value::Varbinary(hash.stored().to_vec());
+    let times = store.uncached_times(table, &key, ALL_TIMES)?;
+    Some(DiskRead { disk: store.read_ahead().clone(), table, key, times })
 }
 
 /// Returns the reads of a decision that the cache cannot serve.

@@ -3,6 +3,7 @@
 
 use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
+    idempotency::KeyHash,
     ingest_batch::{IngestCall, IngestReader, IngestRecord},
 };
 use std::{
@@ -44,7 +45,8 @@ pub struct Submission {
 
 impl Submission {
     /// Computes the footprints. Single-partition calls are cheaper to order by partition, so they get one
-    /// only if `is_tiered`, that is, if they may have to wait for the disk.
+    /// only if they have an idempotency key, or if `is_tiered`, that is, if they may have to wait for the
+    /// disk.
     pub fn new(batch: Batch, registry: &Registry, ring: &Ring, is_tiered: bool) -> Submission {
         let footprints = batch.calls.iter().enumerate().filter_map(|(index, call)| {
             let registered = || registry.get(call.procedure);
@@ -53,6 +55,14 @@ impl Submission {
                     ingest_keys(registry, registered(), ring, batch.parameters(call))
                 }
                 (PayloadKind::Ingest, Target::Partition(_)) => None,
+                (PayloadKind::Parameters, _)
+                    if call.idempotency_key.is_some()
+                        && let Some(key) = batch.effective_key(call, registered()) =>
+                {
+                    let hash =
+                        KeyHash::plain(&registered().procedure.name, key).protect(registry.token_key());
+                    idempotent_keys(registered(), ring, call, batch.parameters(call), &hash)
+                }
                 (PayloadKind::Parameters, Target::Partition(_)) if !is_tiered => None,
                 (PayloadKind::Parameters, _) => call_keys(registered(), ring, call, batch.parameters(call)),
             };
@@ -79,6 +89,30 @@ fn call_keys(registered: &RegisteredProcedure, ring: &Ring, call: &Call, paramet
     };
 
     Some(Keys { footprint, home, is_exclusive: false, serial: registered.serial })
+}
+
+/// Adds the hash of a call's idempotency key to its footprint. Even a single-partition call gets one, so that
+/// it holds up no other call while it waits for the second partition.
+fn idempotent_keys(
+    registered: &RegisteredProcedure,
+    ring: &Ring,
+    call: &Call,
+    parameters: &[u8],
+    hash: &KeyHash,
+) -> Option<Keys> {
+    let mut keys = call_keys(registered, ring, call, parameters).or_else(|| {
+        let Target::Partition(id) = call.target else { return None };
+        // The queue rejects a call to a missing partition only if it has no footprint.
+        if id >= ring.partitions() {
+            return None;
+        }
+
+        let footprint = Footprint { partitions: PartitionSet::one(id), ..Footprint::default() };
+        Some(Keys { footprint, home: Some(id), is_exclusive: false, serial: registered.serial })
+    })?;
+
+    keys.footprint.add_in(hash.partition(ring), hash.stored());
+    Some(keys)
 }
 
 /// Combines the footprints of the records of a multi-partition ingest batch.

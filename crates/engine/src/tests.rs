@@ -1,5 +1,7 @@
 //! Tests of failed calls and entries. Each drives a whole engine with a log that commits immediately.
 
+mod idempotency;
+
 use crate::{
     call::{Arrival, Batch, Call, PayloadKind, ReplySink, Target},
     engine::{Engine, Visit},
@@ -79,6 +81,7 @@ struct Node {
     engine: Engine,
     log: Log,
     sink: Arc<Sink>,
+    now_us: i64,
 }
 
 impl Node {
@@ -90,7 +93,7 @@ impl Node {
             Engine::new(Arc::new(registry.clone().into()), ring, (0..partitions).map(empty).collect());
         engine.handle_event(&LogEvent::EpochStart(EPOCH)).unwrap();
 
-        Node { registry, engine, log: Log::default(), sink: Arc::default() }
+        Node { registry, engine, log: Log::default(), sink: Arc::default(), now_us: NOW_US }
     }
 
     /// Returns a batch with one call to partition 0.
@@ -139,8 +142,16 @@ impl Node {
 
     /// Runs a batch and commits its round. Returns the first failure, or else the response frames.
     fn run(&mut self, batch: Batch) -> Result<Vec<u8>, Failure> {
+        self.engine.run(&[batch], self.now_us);
+        self.commit();
+
+        let frames = take(&mut *self.sink.frames.lock());
+        let failed = take(&mut *self.sink.failed.lock());
+        failed.into_iter().next().map_or(Ok(frames), |(_, failure)| Err(failure))
+    }
+
+    fn commit(&mut self) {
         let committed = self.log.0.len();
-        self.engine.run(&[batch], NOW_US);
         self.engine.flush(&mut self.log, true);
 
         for entry in &self.log.0[committed..] {
@@ -148,10 +159,6 @@ impl Node {
         }
         self.engine.flush(&mut self.log, true);
         assert!(self.engine.is_settled(), "a call has no reply");
-
-        let frames = take(&mut *self.sink.frames.lock());
-        let failed = take(&mut *self.sink.failed.lock());
-        failed.into_iter().next().map_or(Ok(frames), |(_, failure)| Err(failure))
     }
 
     fn count(&self, table: &str) -> u64 {
@@ -244,15 +251,13 @@ fn call_is_rolled_back_if_its_reply_is_too_large_for_the_idempotency_key() {
         Ok(())
     }));
     let mut node = Node::new(registry([Procedure::new("Large", Vec::new(), Kind::Directed, code)]), 1);
-    node.engine.partition_mut(0).unwrap().sessions_max = 1;
-    let first = with_key(node.insert(1), "first");
-    let reply = node.run(first.clone()).unwrap();
+    node.run(node.insert(1)).unwrap();
 
     let failure = node.run(with_key(node.batch("Large", Vec::new()), "second")).map(drop).unwrap_err();
     assert_eq!(failure.kind, FailureKind::Constraint);
     assert!(failure.text.starts_with("cannot store the reply for the idempotency key"), "{failure}");
     assert_eq!(node.count("TAPS"), 1);
-    assert_eq!(node.run(first), Ok(reply), "the eviction of the oldest key is rolled back too");
+    assert_eq!(node.count("TOLLGATE_REPLIES"), 0, "the failure is not a decline");
 
     node.run(node.batch("Large", Vec::new())).unwrap();
     assert_eq!(node.count("TAPS"), 2, "the call succeeds without a key");

@@ -6,6 +6,7 @@
 
 use crate::{CompiledCatalog, PackError, Policies, Policy, deploy::conflicts::Conflict};
 use std::collections::BTreeSet;
+use tollgate_procedures::builtin::replies;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     row::HISTORY_ROW_BYTES_MAX,
@@ -30,13 +31,12 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     tables.retain(|id| !catalog.is_replicated(*id));
     tables.extend((0..).zip(&catalog.tables).filter_map(|(id, table)| table.derived_from().and(Some(id))));
 
-    // Calls are scheduled more cheaply while nothing is on disk, so system tables never move on their own.
-    if tables.is_empty() && policies.iter().all(|policy| policy.event.is_in_memory) {
-        return tables;
-    }
+    // Calls are scheduled more cheaply while nothing is on disk, so system tables do not move on their own.
+    // Replies are the exception, because any call can add one.
+    let is_in_memory = tables.is_empty() && policies.iter().all(|policy| policy.event.is_in_memory);
 
     for (id, table) in (0..).zip(&catalog.tables) {
-        if table.tiered && !catalog.is_replicated(id) {
+        if table.tiered && !catalog.is_replicated(id) && (!is_in_memory || replies::is_table(table)) {
             tables.insert(id);
         }
     }

@@ -54,6 +54,8 @@ pub(super) struct LeaderTasks {
     /// Whether this node's schemas and packs were not applied, because another node had newer ones when this
     /// leader epoch began.
     had_older_files: AtomicBool,
+    /// Whether the partitions write for members that run the previous release.
+    is_upgrading: AtomicBool,
 }
 
 /// Validates a follower's schemas and exports at startup, so that errors surface before a failover.
@@ -135,6 +137,7 @@ impl LeaderTasks {
             exports: Mutex::default(),
             is_config_rejected: AtomicBool::new(false),
             had_older_files: AtomicBool::new(false),
+            is_upgrading: AtomicBool::new(false),
         })
     }
 
@@ -265,16 +268,39 @@ impl LeaderTasks {
             );
         }
 
-        let rows = data_config.get().session_rows;
+        self.retain_sessions()?;
+
         let disk_rows_max = self.core.config.limits.transaction_disk_rows;
         for partition in 0..executors.partitions() {
-            executors.visit(partition, move |partition| {
-                partition.sessions_max = rows;
-                partition.disk_rows_max = disk_rows_max;
-            })?;
+            executors.visit(partition, move |partition| partition.disk_rows_max = disk_rows_max)?;
         }
 
         Ok(())
+    }
+
+    /// Makes the partitions store replies in the format of the previous release too, for as long as a member
+    /// that runs it can become the leader.
+    fn retain_sessions(&self) -> Result<()> {
+        let Core { data_config, cluster, executors, .. } = &*self.core;
+        let is_upgrading = cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_some());
+        self.is_upgrading.store(is_upgrading, Relaxed);
+
+        let rows = if is_upgrading { data_config.get().session_rows.max(1) } else { 0 };
+        for partition in 0..executors.partitions() {
+            executors.visit(partition, move |partition| partition.retain_sessions(rows))?;
+        }
+
+        Ok(())
+    }
+
+    /// Stops writing for the previous release once the last member has been upgraded.
+    pub(super) fn finish_upgrade(&self) {
+        if self.is_upgrading.load(Relaxed)
+            && self.core.cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_none())
+        {
+            // This fails only at shutdown.
+            let _ = self.retain_sessions();
+        }
     }
 
     /// Starts a new leader epoch if the nodes' files now agree on a new configuration, or if this node's

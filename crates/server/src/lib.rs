@@ -719,6 +719,7 @@ async fn run_maintenance(
         if let Some(cluster) = &core.cluster {
             cluster.check_clock_skew();
         }
+        leader_tasks.finish_upgrade();
         leader_tasks.apply_file_changes().await;
     }
 }

@@ -8,6 +8,7 @@
 //! - [`registry`]: the schema registry's change log.
 //! - [`task_times`]: the schedule state of tasks.
 //! - [`accounts`] and [`audit`]: users, roles and the audit log.
+//! - [`replies`]: the replies to calls with an idempotency key.
 //! - [`cell`]: the keys that the database holds.
 //! - [`data_key`]: the encrypted key from which tokens are derived.
 //!
@@ -25,6 +26,7 @@ pub mod lake;
 pub mod logs;
 pub mod producers;
 pub mod registry;
+pub mod replies;
 pub mod streams;
 mod system_tables;
 pub mod task_times;

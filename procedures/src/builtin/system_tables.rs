@@ -16,7 +16,7 @@ tollgate_schema_macros::schema! {
 /// without a registry. The IDs of system tables added later vary.
 pub const FIRST_TABLES: [TableId; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/// The ID of `TOLLGATE_SESSIONS`, which stores responses so that retried calls can be deduplicated.
+/// The ID of `TOLLGATE_SESSIONS`, in which release 0.1.0 stores the replies for idempotency keys.
 pub const SESSIONS: TableId = 0;
 
 /// Returns whether the system tables exist. A new store creates them in its first transaction.

@@ -39,24 +39,37 @@ fn retry_returns_stored_response() {
 }
 
 #[test]
-fn oldest_key_is_evicted() {
+fn no_key_is_evicted() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.sessions.rows = 2);
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 0]"#);
 
     let pay = |key: &str| keyed(&server, "Pay", "[1, 1]", key).scalar();
     assert_eq!([pay("a"), pay("b"), pay("a"), pay("b")], [1, 2, 1, 2]);
-    assert_eq!([pay("c"), pay("b"), pay("a")], [3, 2, 4], "key `a` was evicted, so its call runs again");
+    assert_eq!([pay("c"), pay("b"), pay("a")], [3, 2, 1]);
 }
 
 #[test]
-fn aborted_call_can_be_retried() {
+fn declined_call_stays_declined() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").error().0, 409);
+    let first = keyed(&server, "Pay", "[1, 5]", "k");
+    assert_eq!((first.error().0, first.header("idempotent-replayed")), (409, None));
 
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
+    let again = keyed(&server, "Pay", "[1, 5]", "k");
+    assert_eq!((again.status, again.header("idempotent-replayed")), (409, Some("true")));
+    assert_eq!(again.body, first.body);
+    assert_eq!(keyed(&server, "Pay", "[1, 5]", "l").scalar(), 15);
+}
+
+#[test]
+fn invalid_call_can_be_corrected() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
+    assert_eq!(keyed(&server, "Pay", "[1, null]", "k").error().1, "invalid_parameter");
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
 }
 

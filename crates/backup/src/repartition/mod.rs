@@ -15,16 +15,12 @@ mod topics;
 
 use crate::{Progress, offline, target::make_directory};
 use anyhow::{Result, anyhow, bail};
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 use tollgate_cluster::replica::{FOUNDING_INDEX, Position};
 use tollgate_engine::partition::Partition;
 use tollgate_procedures::builtin::{
-    cell, lake,
-    tables::{TollgateGroupsRef, TollgateSessionsRef},
+    cell, lake, replies,
+    tables::{TollgateGroupsRef, TollgateRepliesRef},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
@@ -42,8 +38,6 @@ use tollgate_storage::{
 
 /// The total size of newly copied rows at which the largest partition moves its share to disk.
 const BUFFER_BYTES: usize = 32 << 20;
-/// Size limit of all copies of stored responses.
-const SESSION_BYTES_MAX: usize = 256 << 20;
 
 /// The options for changing the partition count, or the keys that a database holds.
 #[derive(Clone, Copy, Debug)]
@@ -227,7 +221,10 @@ impl Mover<'_> {
             | "TOLLGATE_KEY_INDEXER" => Ok(()),
             // The daily budget is split by partition, so it starts over.
             "TOLLGATE_CONTROL_DRAWS" => Ok(()),
-            "TOLLGATE_SESSIONS" => self.sessions(id),
+            replies::PLAIN | replies::PROTECTED => self.route(name, |_, row| {
+                replies::partition_of(ring, TollgateRepliesRef::from(row).hash()).into()
+            }),
+            "TOLLGATE_SESSIONS" => self.sessions(table),
             // Cursors refer to the old partitions, so a backfill starts over.
             BACKFILLS => {
                 self.each_row(name, |mover, _, _, row| mover.restart_backfill(column_value(table, row, 0)))
@@ -285,46 +282,23 @@ impl Mover<'_> {
         })
     }
 
-    /// Copies the stored responses, newest first. They do not record their partitioning key, so each goes to
-    /// every target that takes over keys from its source.
-    fn sessions(&mut self, table: TableId) -> Result<()> {
-        let mut heirs = vec![BTreeSet::new(); self.sources.len()];
-        // Multi-partition calls use partition 0.
-        heirs[0].insert(0);
-        for ((_, old), (_, new)) in self.old_ring.tokens().zip(self.ring.tokens()) {
-            heirs[usize::from(old)].insert(usize::from(new));
-        }
-
-        let rows = self
-            .sources
-            .iter()
-            .zip(&heirs)
-            .flat_map(|(store, heirs)| store.scan(table).map(move |row| (row, heirs)));
-        let mut rows = Vec::from_iter(rows);
-        let mut bytes = 0;
-        rows.sort_by_key(|(row, _)| Reverse(TollgateSessionsRef::from(row.row()).at()));
-        for (row, heirs) in rows {
-            let row = row.row();
-            let mut is_lost = false;
-            let values = decode_row(self.catalog.table(table), row);
-            for &target in heirs {
-                match dynamic::find(&self.targets[target], table, &values[..1])? {
-                    None if bytes < SESSION_BYTES_MAX => {
-                        self.insert(target, table, row)?;
-                        bytes += row.fixed.len() + row.tail.len();
-                    }
-                    found => is_lost |= found.as_ref() != Some(&values),
+    /// Copies the responses that release 0.1.0 has stored. The server searches all partitions for them, so
+    /// each can go to any target that does not have its key yet.
+    fn sessions(&mut self, table: &TableDef) -> Result<()> {
+        let all = self.targets.len();
+        self.each_row(&table.name, |mover, id, source, row| {
+            let values = decode_row(table, row);
+            for target in (source..source + all).map(|target| target % all) {
+                match dynamic::find(&mover.targets[target], id, &values[..1])? {
+                    None => return mover.insert(target, id, row),
+                    Some(found) if found == values => return Ok(()),
+                    Some(_) => {}
                 }
             }
 
-            self.warn(
-                "idempotency keys whose responses were dropped; do not retry their calls",
-                is_lost.into(),
-            );
-            self.progress.add(1);
-        }
-
-        Ok(())
+            mover.warn("idempotency keys whose responses were dropped; do not retry their calls", 1);
+            Ok(())
+        })
     }
 
     fn insert(&mut self, target: usize, table: TableId, row: RowRef<'_>) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Tests of redistribution between stores in memory.
 
 use super::*;
+use std::collections::BTreeSet;
 use tollgate_formats::topic_identity::{declared_id, number_of};
 use tollgate_procedures::builtin::{self, exports};
 use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
@@ -142,7 +143,7 @@ fn every_system_table_has_a_placement() {
         let mut stores = empty("");
         let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
             Some(_) => Value::BigInt(0),
-            None if column.name == "ID" => Value::from("00".repeat(16).as_str()),
+            None if column.name == "ID" || column.name == "HASH" => Value::from("00".repeat(16).as_str()),
             None => Value::from("00"),
         };
 
@@ -175,6 +176,24 @@ fn every_system_table_has_a_placement() {
             table.name
         );
     }
+}
+
+#[test]
+fn sessions_with_the_same_key_go_to_different_partitions() {
+    let mut stores = empty("");
+    for (store, parameters) in stores.iter_mut().zip([1, 2, 3, 1]) {
+        let identity = Value::Varbinary(b"Pay\0key".to_vec());
+        let session =
+            [identity, Value::Timestamp(1), Value::BigInt(parameters), Value::Varbinary(Vec::new())];
+        insert(store, "TOLLGATE_SESSIONS", &session, 0);
+    }
+
+    let (three, warnings) = convert(&stores, 3, false).unwrap();
+    assert_eq!(Vec::from_iter(three.iter().map(|store| rows(store, "TOLLGATE_SESSIONS").len())), [1, 1, 1]);
+    assert_eq!(warnings, [""; 0]);
+
+    let (_, warnings) = convert(&stores, 2, false).unwrap();
+    assert_eq!(warnings, ["idempotency keys whose responses were dropped; do not retry their calls: 1"]);
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use super::{Connection, Engine};
 use crate::{
-    call::{Batch, Call, PayloadKind, Target},
+    call::{Batch, Call, PartitionId, PayloadKind, Target},
     commit::DEPOSED,
+    idempotency::TablesInUse,
     job::{Assignment, Job, Restart, Visitor, Work, reject},
     limits,
     long_calls::single_call_batch,
@@ -13,7 +14,10 @@ use crate::{
     running::CallTracker,
     submission::{Keys, Submission},
 };
-use std::{mem::take, sync::Arc};
+use std::{
+    mem::{replace, take},
+    sync::Arc,
+};
 use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_procedures::PartitionSet;
 use tollgate_storage::tier::DiskError;
@@ -295,7 +299,7 @@ impl Engine {
             weight += entry.work.weight;
             if entry.is_long {
                 // An isolated tracker marks the job as long. `finish` restores the original.
-                job.suspended = Some(std::mem::replace(&mut job.running, Arc::new(CallTracker::isolated())));
+                job.suspended = Some(replace(&mut job.running, Arc::new(CallTracker::isolated())));
             } else if can_share(entry) && weight < JOB_WEIGHT_MIN {
                 next = self
                     .queue
@@ -318,6 +322,7 @@ impl Engine {
         }
 
         job.leader_epoch = self.leader_epoch;
+        job.tables_in_use = self.tables_in_use;
         job.round_bytes = self.pipeline.open_bytes;
         !job.assignments.is_empty()
     }
@@ -343,6 +348,10 @@ impl Engine {
             }
             if id == 0 && !job.has_calls() {
                 self.global_expiry_due_us = partition.global_expiry_due_us();
+            }
+
+            if is_current && let Some(epoch) = self.leader_epoch {
+                self.record_tables_in_use(id, partition.tables_in_use(epoch));
             }
 
             let slot = &mut self.slots[usize::from(id)];
@@ -375,6 +384,14 @@ impl Engine {
             } else {
                 self.requeue(id, work, restart);
             }
+        }
+    }
+
+    #[inline]
+    fn record_tables_in_use(&mut self, id: PartitionId, tables: TablesInUse) {
+        if replace(&mut self.slots[usize::from(id)].tables_in_use, tables) != tables {
+            let all = self.slots.iter().map(|slot| slot.tables_in_use);
+            self.tables_in_use = all.fold(TablesInUse::default(), TablesInUse::union);
         }
     }
 

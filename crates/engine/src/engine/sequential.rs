@@ -103,6 +103,7 @@ impl Engine {
             self.visit(Visit { is_ordered: false, ..expire });
         }
 
+        self.convert_sessions();
         for id in self.all_partitions().iter() {
             let retention = retention.clone();
             let expire = Visit::once(id, move |partition| partition.expire(now_us, by_age, &retention));

@@ -222,7 +222,7 @@ impl Job {
             Err(error @ (Rollback::Restart(_) | Rollback::Abort(Abort::Unavailable(_)))) => {
                 return Err(error);
             }
-            Err(Rollback::Abort(abort)) => {
+            Err(Rollback::Abort(abort) | Rollback::Limit(abort)) => {
                 let catalog = self.partition(request.home()).store().catalog();
                 let (letter, outcome) = DeadLetter::from_abort(record, abort, registered, catalog);
                 (Some(letter), outcome)

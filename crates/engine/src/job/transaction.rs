@@ -1,14 +1,13 @@
 //! Runs a call as a transaction on the partitions in its scope.
 //!
-//! A single-partition procedure accesses only its own partition. Its scope is larger if it was restarted
-//! because its writes reach an entity copy.
+//! A single-partition procedure accesses only its own partition. Its scope is larger if another partition
+//! stores its idempotency key, or if it was restarted because its writes reach an entity copy.
 
 use super::{Job, Request, Restart, Scope};
 use crate::{
     call::{PartitionId, PayloadKind, Target},
     failure::{Failure, FailureKind},
-    idempotency::{self, CommittedCall, KeyState},
-    limits,
+    idempotency, limits,
     partition::{CallOutcome, Partition, panic_text},
 };
 use std::{
@@ -16,7 +15,6 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::Ordering::Relaxed,
 };
-use tollgate_cluster::planted_bug::PlantedBug;
 use tollgate_procedures::{
     Abort, MultiTx, PartitionSet, Results, Tx, interrupt::Interrupted, partitions::NeedsPartitions,
     procedure::Code, system_call::SystemCall, tasks::RunShortTaskEverywhere, transaction::Decision,
@@ -31,6 +29,8 @@ use tollgate_storage::{
 /// The reason that a transaction must be rolled back.
 pub(super) enum Rollback {
     Abort(Abort),
+    /// The call reached a limit of the engine, which is no verdict on the request.
+    Limit(Abort),
     Restart(Restart),
 }
 
@@ -44,16 +44,13 @@ impl Job {
     /// Runs a call and queues its reply.
     #[inline]
     pub(super) fn run_transaction(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
-        let Request { registered, batch, call, scope, .. } = *request;
+        let Request { batch, call, scope, .. } = *request;
         debug_assert!(scope.set.is_subset(self.held), "the job lacks a partition in scope");
 
         self.share_replicated(scope)?;
 
-        // A read is safe to repeat, and storing its reply would turn it into a write.
-        let key = if registered.procedure.read_only { None } else { batch.idempotency_key(call) };
-        let session = key.map(|key| (self.session_partition(request), key));
-        if let Some((home, key)) = session
-            && let Some(outcome) = self.deduplicate(request, home, key)?
+        if let Some(key) = request.key
+            && let Some(outcome) = self.deduplicate(request, key)?
         {
             return Ok(outcome);
         }
@@ -67,7 +64,7 @@ impl Job {
         self.push_savepoints(scope);
 
         let outcome = match call.payload_kind {
-            PayloadKind::Parameters => self.run_procedure(request, session),
+            PayloadKind::Parameters => self.run_procedure(request),
             PayloadKind::Ingest => self.run_ingest_batch(request).map(|()| Decision::default()),
         };
         let decision = match outcome {
@@ -118,7 +115,7 @@ impl Job {
     /// Returns whether the log has space for a transaction. While the budget is ample, small ones only read
     /// it, because it is recomputed as the log grows.
     #[inline]
-    fn spend_log_budget(&self, request: &Request<'_>, bytes: u64) -> bool {
+    pub(super) fn spend_log_budget(&self, request: &Request<'_>, bytes: u64) -> bool {
         const SMALL_BYTES_MAX: u64 = 256 << 10;
         const SCHEMA_BYTES_PER_PARTITION: u64 = 64 << 10;
 
@@ -143,13 +140,22 @@ impl Job {
         let catalog = self.partition(request.home()).store().catalog().clone();
         self.roll_back(request.scope, 0);
 
+        let is_verdict = matches!(rollback, Rollback::Abort(_));
         let mut failure = match rollback {
-            Rollback::Abort(abort) => Failure::from_abort(abort, &catalog),
+            Rollback::Abort(abort) | Rollback::Limit(abort) => Failure::from_abort(abort, &catalog),
             Rollback::Restart(restart) => return Err(restart),
         };
 
         if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &request.batch.shortage) {
             failure = Failure::no_space(shortage);
+        }
+
+        if let Some(key) = request.key
+            && is_verdict
+            && idempotency::is_decline(&failure)
+            && let Err(transient) = self.store_decline(request, key, &failure)
+        {
+            failure = transient;
         }
 
         let outcome = CallOutcome::from_failure(&failure);
@@ -193,16 +199,11 @@ impl Job {
         scope.ids.iter().map(|id| self.partition(*id).store().effect_bytes()).sum()
     }
 
-    /// Runs a procedure, appends its response frame to the replies, and stores that frame in `session`.
+    /// Runs a procedure, appends its response frame to the replies, and stores it for the call's key.
     #[inline]
-    fn run_procedure(
-        &mut self,
-        request: &Request<'_>,
-        session: Option<(PartitionId, &[u8])>,
-    ) -> Result<Decision, Rollback> {
+    fn run_procedure(&mut self, request: &Request<'_>) -> Result<Decision, Rollback> {
         let start = response::begin_success(&mut self.replies.bytes);
-        let parameters = request.parameters();
-        let (tables, text, decision) = self.execute(request, parameters)?;
+        let (tables, text, decision) = self.execute(request, request.parameters())?;
         let bytes = &mut self.replies.bytes;
         let handle = request.call.handle;
         match text {
@@ -217,21 +218,11 @@ impl Job {
                 .batch
                 .sink
                 .reserve_reply(reply.len())
-                .map_err(|error| Abort::Statement(error.to_string()))?;
+                .map_err(|error| Rollback::Limit(Abort::Statement(error.to_string())))?;
         }
 
-        // The session is part of this transaction, so it exists exactly if the effects do (invariant 18).
-        if let Some((home, key)) = session
-            && !PlantedBug::DuplicateExecution.is_planted()
-        {
-            let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");
-            let procedure = request.registered.procedure.name.as_str();
-            let rows_max = home.sessions_max;
-            let call = CommittedCall { procedure, key, parameters, timestamp_us: home.last_timestamp_us() };
-
-            idempotency::store_reply(home.store_mut(), call, reply, rows_max).map_err(|error| {
-                Abort::Row(format!("cannot store the reply for the idempotency key: {error}"))
-            })?;
+        if let Some(key) = request.key {
+            self.store_reply(request, key, start).map_err(Rollback::Limit)?;
         }
 
         Ok(decision)
@@ -267,7 +258,7 @@ impl Job {
 
         // Unlike other failed reads, this one would fail again on a retry.
         if limit.is_exceeded() {
-            return Err(Rollback::Abort(Abort::Statement(format!(
+            return Err(Rollback::Limit(Abort::Statement(format!(
                 "the transaction would block other calls while it reads too many rows from disk; filter by a \
                  key or by an index that has finished building, change at most {} rows at a time, or raise \
                  limits.transaction_disk_rows above {rows_max}",
@@ -406,7 +397,7 @@ impl Job {
             orphans::record_edits(self.partition(id).store_mut(), time_us)?;
         }
 
-        check_effect_bytes(self.effect_bytes(scope))?;
+        check_effect_bytes(self.effect_bytes(scope)).map_err(Rollback::Limit)?;
         Ok((tables, text, decision))
     }
 
@@ -450,47 +441,6 @@ impl Job {
                 short.record(request.call.procedure, false);
             }
             Rollback::Restart(Restart::Long)
-        }
-    }
-
-    /// Returns the partition that stores a call's reply for deduplication.
-    ///
-    /// A multi-partition policy uses its event's partition, because a retry may run as a single-partition
-    /// call after a deployment or the end of a shadow run. Other multi-partition procedures use partition 0.
-    fn session_partition(&self, request: &Request<'_>) -> PartitionId {
-        match (request.call.target, &request.registered.policy) {
-            (Target::Partition(id), _) => id,
-            (Target::All, Some(policy)) => policy.partition_of(&self.ring, request.parameters()).unwrap_or(0),
-            (Target::All, None) => 0,
-        }
-    }
-
-    /// Queues the stored reply or a key conflict if the idempotency key was already used. Returns `None` if
-    /// the call should run.
-    fn deduplicate(
-        &mut self,
-        request: &Request<'_>,
-        home: PartitionId,
-        key: &[u8],
-    ) -> Result<Option<CallOutcome>, Restart> {
-        let Request { registered, batch, call, scope, .. } = *request;
-        if !scope.set.contains(home) {
-            return Err(Restart::With(PartitionSet::one(home)));
-        }
-
-        let store = self.partition(home).store();
-        match idempotency::find(store, &registered.procedure.name, key, request.parameters()) {
-            KeyState::Unused => Ok(None),
-            KeyState::Reply(reply) => {
-                reply.write(&mut self.replies.bytes, call.handle);
-                self.replies.close_frame(&batch.sink, batch.received_us);
-                batch.sink.on_duplicate(call.handle);
-                Ok(Some(CallOutcome::Duplicate))
-            }
-            KeyState::Conflict => {
-                self.replies.fail(batch, call, Failure::new(FailureKind::KeyReused, idempotency::REUSED));
-                Ok(Some(CallOutcome::Failed))
-            }
         }
     }
 }

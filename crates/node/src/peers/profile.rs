@@ -15,7 +15,7 @@ use tollgate_sys::clock;
 
 /// Incremented by each release that writes log entries the previous release cannot read. See
 /// `docs/operations/upgrade.md`.
-const CLUSTER_VERSION: u32 = 14;
+const CLUSTER_VERSION: u32 = 15;
 
 /// A node's advertised metadata, fixed for the lifetime of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

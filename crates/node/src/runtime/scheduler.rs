@@ -371,6 +371,9 @@ impl Scheduler {
         let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
         let permit = self.expiry.tick();
         self.queue_global_expiry(permit.clone());
+        if !self.stopping && permit.strong_count() > 0 {
+            self.engine.convert_sessions();
+        }
 
         // A busy partition skips ticks, but has room for one more visit that measures its memory.
         // During shutdown, new visits would keep the engine from becoming idle.

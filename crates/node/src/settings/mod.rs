@@ -39,9 +39,4 @@ mod tests {
         let config = Config::parse("[limits]\nstream_rows = 0").unwrap();
         assert_eq!(retention(&config).stream_rows, u64::MAX);
     }
-
-    #[test]
-    fn default_session_limit_matches_the_engine() {
-        assert_eq!(Config::default().sessions.rows, tollgate_engine::limits::SESSIONS_MAX);
-    }
 }

@@ -15,6 +15,11 @@ impl Registry {
         self.share_key_id();
     }
 
+    /// Returns the key from [`Registry::set_token_key`].
+    pub fn token_key(&self) -> Option<&TokenKey> {
+        self.token_key.get()
+    }
+
     /// Makes the entities of the policies reject the tokens of other databases.
     pub(super) fn share_key_id(&self) {
         let Some(id) = self.token_key.get().and_then(TokenKey::required_id) else { return };

@@ -115,6 +115,15 @@ impl TokenKey {
         })
     }
 
+    /// Returns the keyed hash of an idempotency key's plain hash.
+    pub fn sign_idempotency_key(&self, hash: &[u8; 32]) -> [u8; 32] {
+        // Numbers are hashed in uppercase, so no token reveals one of these hashes.
+        let mut context = hmac::Context::with_key(&self.secret);
+        context.update(b"idempotency key");
+        context.update(hash);
+        context.sign().as_ref().try_into().expect("a SHA-256 hash has 32 bytes")
+    }
+
     fn compute(&self, number: &str) -> Result<String, TokenizeError> {
         // The parts of a key from `join_key`, such as a bank and an account, can be any text.
         let is_composite = number.contains('|');

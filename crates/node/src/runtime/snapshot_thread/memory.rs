@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::Partition};
+use tollgate_procedures::builtin::replies;
 use tollgate_schema::catalog::TableId;
 use tollgate_storage::tier::Flush;
 use tollgate_sys::{allocator, clock, usage};
@@ -119,7 +120,9 @@ impl Snapshots {
         let mut wake_bytes = u64::MAX;
         let mut stall_bytes = u64::MAX;
         self.memory.is_short = false;
-        if !tables.is_empty() || stats.files > 0 || unflushed_bytes > 0 {
+
+        // The tables of replies are always selected, so they count only once they have rows.
+        if tables.len() > replies::TABLES.len() || stats.files > 0 || unflushed_bytes > 0 {
             let usage = usage::usage(&self.source.config.data_dir);
             let used = usage.used_bytes(limit);
             // Count the block cache at its capacity, because it can grow to that size at any time.
