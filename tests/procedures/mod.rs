@@ -3,6 +3,7 @@
 mod custom;
 mod doc_examples;
 mod examples;
+mod idempotency;
 mod long_calls;
 mod metro_defects;
 mod results;

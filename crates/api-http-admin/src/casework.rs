@@ -10,7 +10,7 @@ use crate::{
 };
 use axum::{
     extract::{Extension, Path, State},
-    http::HeaderMap,
+    http::{HeaderMap, StatusCode},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32};
@@ -24,8 +24,11 @@ use tollgate_casework::{
     responses::ReviewPage,
     reviews::{ReviewWork, ReviewsList},
 };
-use tollgate_node::{calls::system, security::Caller};
-use tollgate_procedures::system_call::SystemCall;
+use tollgate_node::{
+    calls::{single::SingleCall, system},
+    security::Caller,
+};
+use tollgate_procedures::system_call::{Message, SystemCall};
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy, PolicyName, masking,
@@ -33,7 +36,7 @@ use tollgate_rules::{
     runtime::{
         labels::{AMBIGUOUS, EventLabel, Label, LabelValue},
         ledgers::{
-            EntryState, HolderStatement, Holding, LedgerAddPoints, LedgerAppeals, LedgerDispute,
+            EntryKey, EntryState, HolderStatement, Holding, LedgerAddPoints, LedgerAppeals, LedgerDispute,
             LedgerStatement, PendingAppeals,
         },
         lists::EntryText,
@@ -113,13 +116,19 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     holding: Holding,
     call: impl FnOnce(Holding) -> C,
 ) -> Result<Json<HolderStatement>> {
+    authorize_holder(&node.0, caller, &holding)?;
+
     let pack = holding.pack.clone();
-    let ledger = &holding.ledger;
-    if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
+    run_ledger_call(node, caller, &pack, call(holding)).await
+}
+
+fn authorize_holder(context: &HttpContext, caller: &Caller, holding: &Holding) -> Result<()> {
+    let Holding { pack, ledger, .. } = holding;
+    if masking::has_personal_holders(context.router.registry().mask_context(), pack, ledger) {
         require_personal(caller, "look up", &format!("a holder of {pack}.{ledger}"))?;
     }
 
-    run_ledger_call(node, caller, &pack, call(holding)).await
+    Ok(())
 }
 
 /// Requires the PERSONAL permission. Lookups by key need it too, because a caller could otherwise discover
@@ -228,22 +237,48 @@ async fn add_ledger_entry(
     headers: HeaderMap,
     JsonBody(entry): JsonBody<NewLedgerEntry>,
 ) -> Result<Json<HolderStatement>> {
-    let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
-    let points = entry.points.map_or(1, u32::from);
-    let duration_us = entry.lasts.map(|lasts| lasts.0);
-    let reason = entry.reason;
-    let author = author_of(&caller, entry.author);
-    let within = entry.within.map(|key| key.0);
-    let call = |holding| LedgerAddPoints {
-        holding,
-        within,
-        points,
-        lasts_us: duration_us,
-        reason,
-        author,
-        idempotency_key,
+    let context = &node.0;
+    authorize_holder(context, &caller, &holding)?;
+
+    let text = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
+    let is_upgrading = context.cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_some());
+    let call = LedgerAddPoints {
+        holding: holding.clone(),
+        within: entry.within.map(|key| key.0),
+        points: entry.points.map_or(1, u32::from),
+        lasts_us: entry.lasts.map(|lasts| lasts.0),
+        reason: entry.reason,
+        author: author_of(&caller, entry.author),
+        idempotency_key: text.map(|text| EntryKey { text, is_stored: is_upgrading }),
     };
-    run_holding_call(node, &caller, holding, call).await
+
+    let pack = holding.pack.clone();
+    if let Some(key) = call.idempotency_key.as_ref().filter(|key| !key.is_stored) {
+        give_once(context, &call, &key.text).await?;
+        return run_ledger_call(node, &caller, &pack, LedgerStatement { holding }).await;
+    }
+
+    run_ledger_call(node, &caller, &pack, call).await
+}
+
+/// Adds an entry, unless its idempotency key was already used for the same holder and ledger.
+async fn give_once(context: &HttpContext, call: &LedgerAddPoints, key: &str) -> Result<()> {
+    let Holding { pack, ledger, holder } = &call.holding;
+    let identity = serde_json::json!([pack, ledger, holder, key]).to_string();
+    let mut parameters = Vec::new();
+    call.write(&mut parameters);
+
+    let router = &context.router;
+    let procedure = router.admit_id(router.system_procedure(LedgerAddPoints::NAME))?;
+    let call = SingleCall { procedure, parameters, destination: None, identity: Some(identity.as_bytes()) };
+
+    match call.submit_prepared(router, &context.latency).await?.reply().await.map_err(ApiError::from) {
+        // This route reports a reused key as a conflict.
+        Err(error) if error.code == "idempotency_key_reused" => {
+            Err(ApiError::new(StatusCode::CONFLICT, "aborted", error.message))
+        }
+        outcome => outcome.map(drop),
+    }
 }
 
 /// The ledger entries to appeal, uphold or revoke.

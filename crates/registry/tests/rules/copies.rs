@@ -8,7 +8,7 @@ use tollgate_rules::{
     runtime::{
         backfill,
         labels::{EventLabel, Label},
-        ledgers::{EntryState, Holding, LedgerAddPoints, LedgerDispute, LedgerStatement},
+        ledgers::{EntryKey, EntryState, Holding, LedgerAddPoints, LedgerDispute, LedgerStatement},
     },
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
@@ -349,7 +349,7 @@ fn ledger_entries_follow_a_key_type_change() {
             lasts_us: None,
             reason: None,
             author: None,
-            idempotency_key: Some(points.to_string()),
+            idempotency_key: Some(EntryKey { text: points.to_string(), is_stored: true }),
         };
         database.call_system(&reward).unwrap().balance
     };

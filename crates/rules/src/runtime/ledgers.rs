@@ -497,8 +497,17 @@ system_call! {
         lasts_us: Option<i64>,
         reason: Option<String>,
         author: Option<String>,
-        /// A key that keeps a retry from adding a second entry.
-        idempotency_key: Option<String>,
+        idempotency_key: Option<EntryKey>,
+    }
+}
+
+message! {
+    /// An idempotency key. Release 0.1.0 deduplicates by deriving the entry's ID from it, so the call adds
+    /// nothing if such an entry exists.
+    struct EntryKey {
+        text: String,
+        /// Whether a new entry gets such an ID too, because a rolling upgrade is not complete.
+        is_stored: bool,
     }
 }
 
@@ -598,7 +607,7 @@ pub(crate) fn add_points(
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
             let hash = |part: serde_json::Value| decision_id(&ledger.full_name, &part.to_string());
-            let mut id = hash(json!([key, holder]));
+            let mut id = hash(json!([key.text, holder]));
             let body = hash(json!([call.points, call.lasts_us, call.reason]));
             id[HALF_ID..].copy_from_slice(&body[HALF_ID..]);
             id
@@ -618,8 +627,9 @@ pub(crate) fn add_points(
             }
         }
 
+        let is_stored = call.idempotency_key.as_ref().is_some_and(|key| key.is_stored);
         let entry = NewEntry {
-            id: id.unwrap_or_else(|| random_id(tx)),
+            id: id.filter(|_| is_stored).unwrap_or_else(|| random_id(tx)),
             holder,
             points: call.points.into(),
             duration_us: call.lasts_us.unwrap_or(ledger.duration_us),
