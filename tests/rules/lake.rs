@@ -364,7 +364,7 @@ fn history_outlives_its_ttl_until_exported_and_a_trimmed_backlog_is_reported() {
     server.change_config("SCORES", "PAYS");
     server.restart();
     wait_for(&server, "lake", "TOLLGATE_JOURNAL", |lines| lines[0]["state"] == "waiting");
-    sql(&server, "ALTER TABLE pays ADD USING TTL 1 SECONDS ON COLUMN at");
+    sql(&server, "ALTER TABLE pays ADD USING TTL 1 SECONDS ON COLUMN at CUT WINDOWS OF 'shop.pay'");
     pay(&server, "p", 5..25);
 
     // This row expires, which shows that expiry has run and trimmed the journal.

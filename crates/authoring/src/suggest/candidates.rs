@@ -3,12 +3,14 @@
 //! Every window uses running totals or a summary, so a suggested rule stays fast for a large merchant.
 
 use crate::names::{Names, quoted_list, rank};
+use std::{cell::RefCell, collections::BTreeSet};
 use tollgate_analysis::mapping::ROW_ID;
 use tollgate_cel::Kind;
 use tollgate_learning::sample::Scale;
 use tollgate_rules::{Policy, model::OutputField};
 use tollgate_schema::{
     catalog::Catalog,
+    duration,
     timestamp::MICROS_PER_DAY,
     types::Type,
     value::{Value, parse_boolean},
@@ -226,8 +228,19 @@ impl Builder<'_> {
 
         let name = &entity.name;
         let owner = format!("this {}", name.trim_start_matches("by_").trim_start_matches("source_"));
+        let retention_us = self.policy.retention_us(self.catalog, &entity.histories[history]);
         let history = format!("{name}.{}", entity.history_names[history]);
-        let within = |span: &str| format!("{history}.within(\"{span}\")");
+
+        let too_long = RefCell::new(BTreeSet::new());
+        let within = |span: &str| {
+            let window = format!("{history}.within(\"{span}\")");
+            if retention_us
+                .is_some_and(|ttl_us| duration::parse_us(span).is_ok_and(|span_us| span_us > ttl_us))
+            {
+                too_long.borrow_mut().insert(window.clone());
+            }
+            window
+        };
 
         for span in ["1h", "1d", "7d", "30d"] {
             let role = if span == "1d" { Role::Outlier(2.0) } else { Role::Standard };
@@ -264,6 +277,10 @@ impl Builder<'_> {
 
         self.variety(index, &owner, &within);
         self.known_fraud(name, &owner, time, &within);
+
+        // The compiler rejects a window that is longer than the TTL.
+        let too_long = too_long.into_inner();
+        self.all.retain(|candidate| too_long.iter().all(|window| !candidate.expression.contains(window)));
     }
 
     /// Adds the number of other keys that an entity was seen with, and how familiar the event's values are.

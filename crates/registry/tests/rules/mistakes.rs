@@ -220,6 +220,14 @@ fn positive_or_guarded_test_of_a_label_is_valid() {
 }
 
 #[test]
+fn false_is_a_positive_test_if_it_means_fraud() {
+    let pack =
+        replaced(shop("payer.pays.exists(p, p.label == false)", ""), "label VARCHAR(9)", "label BOOLEAN");
+    check(&pack, "has not arrived");
+    check(&replaced(pack, "label = 'label'", "label = 'label'\nfraud = ['false']"), "");
+}
+
+#[test]
 fn normalized_value_needs_a_normalized_list() {
     const LIST: &str = "[lists]\nbanned = 'name'";
 

@@ -99,6 +99,12 @@ fn lint_labels(catalog: &Catalog, policy: &Policy, findings: &mut Findings) {
                 _ => "0",
             };
 
+            // If zero or false means fraud, a test for it is a positive one.
+            let is_label = history.path.table == policy.event.table && policy.event.label == Some(position);
+            if is_label && policy.event.is_fraud(Some(blank)) {
+                continue;
+            }
+
             for text in policy.logic.program.aggregates_losing_nulls(history.source, table, position) {
                 let message = format!(
                     "`{text}` does not hold for an event whose {name} has not arrived, because every test of \

@@ -1,9 +1,9 @@
 //! Checks that a policy's tables retain their rows for as long as its rules need them.
 
 use super::{PolicyCompiler, diagnostic::TtlCut};
-use crate::model::{ColumnSource, OutputField, Policy, TimeMode};
+use crate::model::{Policy, TimeMode};
 use tollgate_cel::format_duration;
-use tollgate_schema::{catalog::TableId, row::Slot};
+use tollgate_schema::catalog::TableId;
 
 impl PolicyCompiler<'_> {
     pub(super) fn check_ttls(&mut self, policy: &Policy) {
@@ -14,7 +14,7 @@ impl PolicyCompiler<'_> {
             let history = policy.sources.entities[window.entity].histories[window.history];
             has_own_window |= history.table == policy.event.table;
 
-            let ttl_us = self.retention_us(policy, history.table, history.time_offset);
+            let ttl_us = policy.retention_us(self.context.catalog, &history);
             let Some(ttl_us) = ttl_us.filter(|ttl_us| *ttl_us < window.reach_us) else { continue };
             let message = format!(
                 "`{}` looks back further than the {} TTL of {}, so it misses events; shorten the window or \
@@ -35,19 +35,6 @@ impl PolicyCompiler<'_> {
     pub(super) fn report_cut(&mut self, offset: usize, table: TableId, message: String) {
         let cut = TtlCut { table, policy: self.full_name() };
         self.diagnostics.cut(offset, cut, message);
-    }
-
-    /// Returns a table's TTL, if it counts from the time of the history or from the arrival of a row. Another
-    /// column, such as an expiry date, says nothing about the age of the rows.
-    fn retention_us(&self, policy: &Policy, id: TableId, time_offset: usize) -> Option<i64> {
-        let table = self.context.catalog.table(id);
-        let ttl = table.ttl.as_ref()?;
-        let source = policy.event.column_sources.get(ttl.column).filter(|_| id == policy.event.table);
-
-        let follows_events = table.layout.slots[ttl.column] == Slot::Fixed { offset: time_offset as u32 }
-            || table.columns[ttl.column].default_now
-            || source == Some(&ColumnSource::Output(OutputField::At));
-        follows_events.then_some(ttl.period_us)
     }
 
     /// Reports a `max_age` that admits events whose rows expire on arrival, and so escape every limit.

@@ -7,8 +7,8 @@ use super::{
     ids::{DecisionId, PolicyId, further_decision_id},
     import_defaults::ImportDefaults,
     logic::RuleLogic,
-    outputs::Outputs,
-    sources::{DataSources, LedgerKind},
+    outputs::{ColumnSource, OutputField, Outputs},
+    sources::{DataSources, HistoryPath, LedgerKind},
     trigger::Trigger,
 };
 use crate::runtime::stored_decision::Layout;
@@ -19,6 +19,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     codec::ParamReader,
     ring::Ring,
+    row::Slot,
     value::{Value, convert},
 };
 
@@ -85,6 +86,20 @@ impl Policy {
         self.sources.entities.iter().enumerate().flat_map(|(entity, path)| {
             path.histories_read(entity, &self.logic.program).map(|history| history.table).chain(path.row)
         })
+    }
+
+    /// Returns the TTL of a history's table, if it counts from the time of the history or from the arrival of
+    /// a row. Another column, such as an expiry date, says nothing about the age of the rows.
+    pub fn retention_us(&self, catalog: &Catalog, history: &HistoryPath) -> Option<i64> {
+        let table = catalog.table(history.table);
+        let ttl = table.ttl.as_ref()?;
+        let source = self.event.column_sources.get(ttl.column).filter(|_| history.table == self.event.table);
+
+        let follows_events = table.layout.slots[ttl.column]
+            == Slot::Fixed { offset: history.time_offset as u32 }
+            || table.columns[ttl.column].default_now
+            || source == Some(&ColumnSource::Output(OutputField::At));
+        follows_events.then_some(ttl.period_us)
     }
 
     /// Returns whether the rules access a ledger of the entity, or a label can revoke its rewards.
