@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cel::Kind;
 use tollgate_rules::{
     Diagnostic, Policies, Policy,
-    model::{EntityPath, LedgerKind, outcome_name},
+    model::{ColumnSource, EntityPath, LedgerKind, OutputField, outcome_name},
 };
 use tollgate_schema::catalog::{Catalog, TableId};
 use toml_edit::{Item, Table};
@@ -66,6 +66,8 @@ pub struct PolicyScope {
     pub id_field: Option<String>,
     /// The field that reports sum.
     pub amount_field: Option<String>,
+    /// The column of the policy's own history that holds the action of each event.
+    pub action_column: Option<String>,
     /// The name of the policy's own history.
     pub history: String,
     pub entities: Vec<EntityScope>,
@@ -296,10 +298,14 @@ fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyS
         sources.entities.iter().flat_map(|entity| entity.history_names.iter().zip(&entity.histories));
     let history = source.document.get("event").and_then(|event| event.get("history")?.as_str());
 
+    let action = ColumnSource::Output(OutputField::Action);
+    let action_column = event.column_sources.iter().position(|source| *source == action);
+
     PolicyScope {
         fields: event.names.iter().map(|name| typed(name.clone(), kind_of(name))).collect(),
         id_field: event.id.and_then(field),
         amount_field: event.money.and_then(field),
+        action_column: action_column.map(|column| event.column_names[column].clone()),
         history: history.map_or_else(|| event.table_name.to_ascii_lowercase(), String::from),
         entities: sources.entities.iter().map(entity).collect(),
         histories: histories.map(|(name, path)| (name.clone(), columns(catalog, path.table))).collect(),

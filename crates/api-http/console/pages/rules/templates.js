@@ -67,7 +67,7 @@ const overHistory = (build) => (scope, settings) => {
   );
   return {
     name: `${subject}_${name}`,
-    // Events that lack the key must not share a history.
+    // An event without the key has no history, and must not match for that reason.
     when: declared && declared === scope.entities[0] ? when : `given(${key}) && ${when}`,
     reason: `${reason} for this ${subject} in ${plural(Number(length), UNITS[unit])}`,
     edits: declared ? [] : [{ type: "add_entity", name: entity, field: key }],
@@ -99,6 +99,16 @@ function listTemplate(prefix, pattern) {
   };
 }
 
+/** Returns a filter that drops declined events, which moved no money. It needs a column with their action. */
+function withoutDeclined({ action_column, actions }) {
+  if (!action_column) return "";
+
+  const counted = Object.keys(actions).filter((action) => ["accept", "review"].includes(actions[action]));
+  const names = counted.map((action) => JSON.stringify(action)).join(", ");
+  // An imported event may have no action.
+  return `.filter(e, !given(e.${action_column}) || e.${action_column} in [${names}])`;
+}
+
 /** The templates by ID. Counts and sums include the event that is being decided. */
 export const TEMPLATES = {
   velocity: {
@@ -115,9 +125,9 @@ export const TEMPLATES = {
     title: "Amount sum",
     description: "A total above a limit",
     settings: [AMOUNT, amountLimit("More than"), PER, ...timeWindow("1", "d")],
-    build: overHistory((events, { amount, limit }) => ({
+    build: overHistory((events, { amount, limit }, scope) => ({
       name: `${amount}_sum`,
-      when: `${events}.sum(e, e.${amount}) + ${amount} > ${limit}`,
+      when: `${events}${withoutDeclined(scope)}.sum(e, e.${amount}) + ${amount} > ${limit}`,
       reason: `Total ${amount} above ${limit}`,
     })),
   },
