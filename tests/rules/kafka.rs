@@ -31,7 +31,7 @@ fn produce(server: &Server, records: &[Json]) {
 }
 
 /// Produces `records` to `topic`. With `in_order`, uses an idempotent producer and a single partition.
-fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
+pub(super) fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("enable.idempotence", in_order.to_string());
     let producer: BaseProducer = config.create().expect("a producer");

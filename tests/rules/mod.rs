@@ -1,6 +1,7 @@
 //! End-to-end tests of rule packs on a real server: decisions over every protocol, live rule changes and
 //! hostile input.
 
+mod arrival_order;
 mod assessment;
 mod breaking_changes;
 mod card_numbers;
@@ -15,6 +16,7 @@ mod inputs;
 pub(crate) mod kafka;
 mod lake;
 mod lifecycle;
+mod limit_packs;
 mod limits;
 mod messages;
 mod model_files;

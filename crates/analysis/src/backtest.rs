@@ -42,7 +42,7 @@ use tollgate_rules::{
         guards::{self, ByRule},
         ledgers::{self, EntryState},
         lists,
-        stored_decision::{IdentifiedDecision, StoredDecision},
+        stored_decision::{DecisionHeader, IdentifiedDecision, StoredDecision},
         system_tables::id_of,
         unflagged::EventRows,
     },
@@ -52,8 +52,9 @@ use tollgate_schema::{
     record::{column_value, default_value, encode_row},
     row::{RowBuf, RowRef},
     timestamp::MICROS_PER_DAY,
+    value::Value,
 };
-use tollgate_storage::{Extent, RowPrefetch, dynamic, prefetch_bytes, typed::Access};
+use tollgate_storage::{Extent, RowPrefetch, WriteError, dynamic, prefetch_bytes, typed::Access};
 
 /// The parameters of a backtest.
 pub struct Backtest<'a> {
@@ -302,7 +303,7 @@ impl Backtest<'_> {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
         }
 
-        let arrivals = sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
+        let other_rows = sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
 
         gaps.stored += chronology.count;
@@ -313,7 +314,7 @@ impl Backtest<'_> {
         }
 
         let labels = LabelSchedule::new(snapshot, &chronology, reads_labels, progress)?;
-        Ok(Replay { chronology, arrivals, historical, sandbox, labels, reads_labels })
+        Ok(Replay { chronology, other_rows, historical, sandbox, labels, reads_labels })
     }
 
     /// Returns the lists with their initial entries. A deployment does not add new initial entries to an
@@ -414,11 +415,18 @@ impl Backtest<'_> {
     }
 }
 
+/// The rows without a decision that are inserted during the replay, by time and table.
+struct OtherRows {
+    /// The rows whose arrival time is known.
+    arrived: Sorted<3>,
+    /// The other rows of histories, which are assumed to have arrived at their own timestamps.
+    dated: Sorted<3>,
+}
+
 /// The history of one or more partitions, prepared for replay.
 struct Replay {
     chronology: Chronology,
-    /// The rows without a decision that are inserted during the replay, by arrival time and table.
-    arrivals: Sorted<3>,
+    other_rows: OtherRows,
     /// The historical policies, used if there is no candidate.
     historical: FxHashMap<Ruleset, Vec<Policy>>,
     sandbox: Sandbox,
@@ -438,7 +446,8 @@ impl Replay {
         let chronology @ Chronology { end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let mut changes = chronology.changes().peekable();
-        let mut arrivals = self.arrivals.iter().peekable();
+        let mut arrived = self.other_rows.arrived.iter().peekable();
+        let mut dated = self.other_rows.dated.iter().peekable();
         let mut labels = LabelReplay::new(&self.labels, &policies);
         let mut decisions =
             chronology.decisions().take_while(|decision| Some(decision.position) <= *end).peekable();
@@ -457,8 +466,14 @@ impl Replay {
                     self.sandbox.apply(Change::read(&change), at_us, &policies)?;
                 }
 
-                while let Some(([_, table, _], row)) =
-                    arrivals.next_if(|(key, _)| key[0] < ordered(decision.decided_us()))
+                // An event that is dated ahead of the clock has seen the rows up to its own time.
+                let until_us = match dated.peek() {
+                    Some(_) => DecisionHeader::read(decision.bytes())?.at_us.max(decision.decided_us()),
+                    None => decision.decided_us(),
+                };
+                while let Some(([_, table, _], row)) = dated
+                    .next_if(|(key, _)| key[0] <= ordered(until_us))
+                    .or_else(|| arrived.next_if(|(key, _)| key[0] < ordered(decision.decided_us())))
                 {
                     progress.advance(0)?;
                     self.sandbox.insert_encoded(table as TableId, &row)?;
@@ -509,9 +524,9 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Copies the rows that rules read but that no replayed decision writes. They can be loaded up front
-    /// because windows filter by timestamp. Those with a known arrival time are returned instead, so that no
-    /// earlier decision sees them. `policies` must start with the policies of `chronology`.
+    /// Copies the rows that rules read but that no replayed decision writes. The rows of histories are
+    /// returned instead, because an earlier decision would take them for events that had overtaken it.
+    /// `policies` must start with the policies of `chronology`.
     fn load(
         &mut self,
         snapshot: &HistorySnapshot<'_>,
@@ -519,9 +534,10 @@ impl Sandbox {
         chronology: &Chronology,
         gaps: &mut Gaps,
         progress: &mut dyn Progress,
-    ) -> Result<Sorted<3>, Abort> {
+    ) -> Result<OtherRows, Abort> {
         progress.begin("reading other rows", None);
-        let mut arrivals = Sorter::new(&snapshot.scratch);
+        let mut arrived = Sorter::new(&snapshot.scratch);
+        let mut dated = Sorter::new(&snapshot.scratch);
         let read = tables_read(policies);
         let written = BTreeSet::from_iter(policies.iter().map(|policy| policy.event.table));
         for &id in read.union(&written) {
@@ -549,6 +565,7 @@ impl Sandbox {
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
             let event_rows = writer.and_then(|policy| EventRows::new(policy, snapshot.catalog()));
+            let time_offset = history_time_offset(policies, id);
             let mut wanted = undecided.as_ref().map(|rows| rows.iter().peekable());
 
             for (index, row) in (0..).zip(rows) {
@@ -565,37 +582,47 @@ impl Sandbox {
 
                 // The rows that predate the arrival column have the time at which it was added.
                 let arrival_us = event_rows.as_ref().map(|rows| rows.arrival_us(row));
-                match arrival_us.zip(chronology.first_unflagged_us) {
-                    Some((arrival_us, first_us)) if arrival_us > first_us => {
-                        let RowBuf { mut fixed, mut tail } = RowBuf::default();
-                        encode_row(
-                            self.store.catalog().table(id),
-                            &values,
-                            arrival_us,
-                            &mut fixed,
-                            &mut tail,
-                        )
-                        .map_err(|error| Abort::Row(error.to_string()))?;
-                        arrivals
-                            .insert([ordered(arrival_us), id.into(), arrivals.inserts()], &[&fixed, &tail]);
-
+                let arrival_us = arrival_us.filter(|arrival_us| {
+                    chronology.first_unflagged_us.is_some_and(|first_us| *arrival_us > first_us)
+                });
+                let (queue, time_us, RowBuf { fixed, tail }) = match (arrival_us, time_offset) {
+                    (Some(arrival_us), _) => {
                         // Procedures write such rows routinely, as the metro does for exits.
                         gaps.undecided_rows -= 1;
+                        (&mut arrived, arrival_us, self.encode(id, &values, arrival_us)?)
                     }
-                    _ => {
+                    (None, Some(offset)) => {
+                        let row = self.encode(id, &values, 0)?;
+                        (&mut dated, row.as_ref().integer(offset, 8), row)
+                    }
+                    (None, None) => {
                         dynamic::insert(&mut self.store, id, &values, 0)?;
                         self.commit();
+                        continue;
                     }
-                }
+                };
+                queue.insert([ordered(time_us), id.into(), queue.inserts()], &[&fixed, &tail]);
             }
         }
 
-        Ok(arrivals.finish())
+        Ok(OtherRows { arrived: arrived.finish(), dated: dated.finish() })
+    }
+
+    fn encode(&self, table: TableId, values: &[Value], now_us: i64) -> Result<RowBuf, Abort> {
+        let mut row = RowBuf::default();
+        encode_row(self.store.catalog().table(table), values, now_us, &mut row.fixed, &mut row.tail)
+            .map_err(|error| Abort::Row(error.to_string()))?;
+        Ok(row)
     }
 
     fn insert_encoded(&mut self, table: TableId, bytes: &[u8]) -> Result<(), Abort> {
         let (fixed, tail) = bytes.split_at(self.store.catalog().table(table).layout.fixed_width);
-        self.store.insert(table, RowRef { fixed, tail })?;
+        match self.store.insert(table, RowRef { fixed, tail }) {
+            // A replayed decision has the same key if this row replaced that decision's.
+            Err(WriteError::Duplicate { .. }) => {}
+            inserted => drop(inserted?),
+        }
+
         self.commit();
         Ok(())
     }
@@ -717,6 +744,14 @@ impl Sandbox {
         self.reclaim(decided, evaluation);
         Ok(())
     }
+}
+
+/// Returns the offset of a table's time column, if rules read the table only as a history.
+fn history_time_offset(policies: &[&Policy], table: TableId) -> Option<usize> {
+    let mut entities = policies.iter().flat_map(|policy| &policy.sources.entities);
+    let history =
+        entities.clone().flat_map(|entity| &entity.histories).find(|history| history.table == table)?;
+    entities.all(|entity| entity.row != Some(table)).then_some(history.time_offset)
 }
 
 pub(crate) fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {

@@ -10,7 +10,7 @@ use tollgate_learning::{
 use tollgate_procedures::{abort::Abort, transaction::Outcome};
 use tollgate_rules::{
     CompiledCatalog, Policies, Policy,
-    model::{Precedence, Rule},
+    model::{ObservedEvent, Precedence, Rule},
 };
 use tollgate_schema::{timestamp::MICROS_PER_DAY, value::Value};
 
@@ -49,6 +49,7 @@ pub struct Examples<'p> {
     /// The index of each column among the policy's features.
     columns: Vec<(usize, Scale)>,
     categories: Vec<Categories>,
+    has_faults: Vec<bool>,
     pub(crate) sampler: Sampler,
     /// The estimated number of events that the policy already sends to review.
     reviews: f64,
@@ -63,6 +64,9 @@ pub struct Dataset {
     pub examples: Vec<Example>,
     /// For each categorical column, the value of each category.
     pub categories: Vec<Vec<Value>>,
+    /// Whether each column was ever missing through a fault of the event, which would make a rule on it
+    /// match.
+    pub has_faults: Vec<bool>,
     /// The estimated number of events that the policy already sends to review.
     pub reviews: f64,
     /// The estimated number of frauds that are left out because a rule vouches for them.
@@ -77,6 +81,7 @@ impl<'p> Examples<'p> {
         Examples {
             policy,
             categories: columns.iter().map(|_| Categories::default()).collect(),
+            has_faults: vec![false; columns.len()],
             sampler: Sampler::new(columns.len()),
             columns,
             reviews: 0.0,
@@ -119,8 +124,16 @@ impl<'p> Examples<'p> {
             return Ok(());
         }
 
-        let features =
-            || Vec::from_iter(policy.logic.feature_values(&decision.event, decision.at_us, observations));
+        let observed = &ObservedEvent { event: &decision.event, at_us: decision.at_us, observations };
+        let features = || {
+            let values = Vec::from_iter(logic.feature_values(&decision.event, decision.at_us, observations));
+            for (&(feature, _), has_faults) in self.columns.iter().zip(&mut self.has_faults) {
+                *has_faults = *has_faults
+                    || values[feature].is_null()
+                        && logic.fault(logic.features[feature].expression, observed).is_some();
+            }
+            values
+        };
         let features =
             budget::limit(budget::EVENT_STEPS, features).map_err(|error| Abort::user(error.to_string()))?;
 
@@ -168,6 +181,7 @@ impl<'p> Examples<'p> {
         Dataset {
             examples: self.sampler.finish(),
             categories: self.categories.into_iter().map(|categories| categories.values).collect(),
+            has_faults: self.has_faults,
             reviews: self.reviews,
             exempt_frauds: self.exempt_frauds,
             days: (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0),

@@ -192,7 +192,7 @@ impl Sandbox {
         mem::swap(&mut decided.decision.evaluation, &mut evaluation);
         let written = self
             .compute_outputs(policy, &mut decided.decision)
-            .and_then(|()| self.write(policy, decided, origin, Some(&hits.counted)));
+            .and_then(|()| self.write(policy, decided, origin, Some(&hits)));
         mem::swap(&mut decided.decision.evaluation, &mut evaluation);
         decided.decision.observations = observations;
         if let Some(ruling) = ruling {
@@ -332,7 +332,7 @@ impl Sandbox {
         policy: &Policy,
         decided: &IdentifiedDecision<'_>,
         origin: Origin<'_>,
-        hits: Option<&[u16]>,
+        hits: Option<&Hits>,
     ) -> Result<(), Abort> {
         let now_us = match origin {
             Origin::Stored(stored) => stored.now_us,

@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tollgate_cel::{Observations, Part, Truth, budget};
+use tollgate_cel::{Observations, Part, Truth, budget, is_blank};
 use tollgate_procedures::{
     json::{JsonValue, Style},
     transaction::Outcome,
@@ -30,6 +30,7 @@ use tollgate_rules::{
         Texts, hex, iso, outcome_name,
     },
     runtime::{
+        evaluation::Hits,
         precedence::{self, Resolution},
         side_effects,
         stored_decision::{DecisionExtras, StoredDecision},
@@ -256,6 +257,9 @@ fn remarks(
         if policy.logic.program.overflows(rule.condition, event, at_us, observations) {
             return Some(format!("{name} is treated as a match because its arithmetic overflowed."));
         }
+        if let Some(fault) = policy.logic.fault(rule.condition, observed) {
+            return Some(format!("{name} is treated as a match because {fault}."));
+        }
         if policy.logic.overflows_scan_limit(rule.condition, observed) {
             return Some(format!("{name} is treated as a match because it exceeded the scan limit."));
         }
@@ -277,9 +281,12 @@ fn remarks(
         remarks.push(format!("Values that need a scan of more than {limit} rows (scan_limit) are unknown."));
     }
 
-    let positions =
-        (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
-    remarks.extend(side_effects::describe(policy, &Vec::from_iter(positions), evaluation.outcome, event));
+    let mut matched = Hits::default();
+    for (position, rule) in (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)) {
+        matched.counted.push(position);
+        matched.unevaluated.extend(policy.logic.fault(rule.condition, observed).map(|_| position));
+    }
+    remarks.extend(side_effects::describe(policy, &matched, evaluation.outcome, event));
     remarks.extend(follow_up_remark(policy));
     remarks
 }
@@ -337,7 +344,7 @@ fn score_remarks(
 /// Returns a note for each missing entity key. Conditions do not mention the key, so without this note the
 /// explanation would not show why they could not be evaluated.
 fn missing_keys(policy: &Policy, event: &[Value]) -> impl Iterator<Item = String> {
-    policy.sources.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
+    policy.sources.entities.iter().filter(|entity| is_blank(&event[entity.value])).map(|entity| {
         format!("{} is missing, so no {} data is available.", policy.event.names[entity.value], entity.name)
     })
 }
@@ -397,7 +404,7 @@ fn explain_rule(
         when: rule.when.clone(),
         parts: parts.collect(),
         overruled: is_hit && resolution.is_overridden(rule),
-        overflows: is_hit && policy.logic.overflows(rule, observed),
+        overflows: is_hit && holds == Truth::Unknown,
     }
 }
 
@@ -452,8 +459,11 @@ fn effective_reasons(
     hits: &[&Rule],
     resolution: Resolution<'_>,
 ) -> Option<Texts> {
-    // Only the stored reasons mention the scan limit.
-    if observed.observations.exceed_scan_limit() {
+    // Only the stored reasons mention the scan limit and the event's faults.
+    if observed.observations.exceed_scan_limit()
+        || hits.iter().any(|rule| policy.logic.fault(rule.condition, observed).is_some())
+        || policy.logic.score_fault(observed, evaluation.score, hits.iter().copied()).is_some()
+    {
         return None;
     }
 

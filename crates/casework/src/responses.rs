@@ -182,7 +182,7 @@ pub struct RuleExplanation {
     /// True if the rule matched but another rule took precedence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overruled: bool,
-    /// True if the rule counts as a match because its arithmetic overflowed.
+    /// True if the rule counts as a match although it could not be evaluated, as after an overflow.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overflows: bool,
 }

@@ -150,8 +150,9 @@ impl Compiler<'_> {
         self.checker.builder.code.scan_limit = Some(rows.max(crate::SCAN_LIMIT_MIN));
     }
 
-    /// Makes the windows of a late event also cover the later events that were recorded before it. By default,
-    /// they end at the event time, which is the field at `time_field`. Call this before compiling anything.
+    /// Makes the windows of a late event also cover the later events that were recorded before it. By
+    /// default, they end at the event time, which is the field at `time_field`. Call this before compiling
+    /// anything.
     pub fn cover_later_events(&mut self, time_field: usize) {
         debug_assert!(self.checker.texts.is_empty(), "ages are compiled differently for such windows");
         self.checker.builder.code.late_time_field = Some(time_field as u16);

@@ -77,8 +77,8 @@ impl Program {
         if analysis.has_value(root) { None } else { analysis.fault(root, Some(true)) }
     }
 
-    /// Returns the fields that conditions or values depend on, including the keys of the entities that they read.
-    /// `keys` holds the key field of each entity.
+    /// Returns the fields that conditions or values depend on, including the keys of the entities that they
+    /// read. `keys` holds the key field of each entity.
     pub fn fields_read(&self, ids: impl Iterator<Item = ExpressionId>, keys: &[usize]) -> BTreeSet<usize> {
         let code = self.code();
         let nodes =
@@ -210,7 +210,10 @@ impl Analysis<'_> {
     /// Returns whether a node is a blank string from optional fields, which is another way to omit them.
     fn is_blank_optional(&self, id: NodeId) -> bool {
         let code = self.scope.code;
-        let is_required = |node| matches!(*code.node(node), Node::Variable(field) if self.required.name(field.into()).is_some());
+        let is_required = |node| match *code.node(node) {
+            Node::Variable(field) => self.required.name(field.into()).is_some(),
+            _ => false,
+        };
         let parts = || reachable(vec![id], |node, pending| code.visit_parts(node, |part| pending.push(part)));
 
         !matches!(code.node(id), Node::Resource(_))

@@ -47,8 +47,8 @@ impl ConditionResults {
         self.0.unknown.iter().copied().map(ExpressionId)
     }
 
-    /// Returns whether any overflow occurred. Use [`Program::overflows`] and [`Program::exceeds_scan_limit`] to
-    /// check each unknown condition.
+    /// Returns whether any overflow occurred. Use [`Program::overflows`] and [`Program::exceeds_scan_limit`]
+    /// to check each unknown condition.
     #[inline]
     pub fn has_overflow(&self) -> bool {
         self.0.has_overflow

@@ -132,8 +132,8 @@ impl HistoryScan {
     }
 
     /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
-    /// Returns `None` if the queries cannot share a scan for this event, or may need more than `rows_max` rows,
-    /// which must be at least one batch.
+    /// Returns `None` if the queries cannot share a scan for this event, or may need more than `rows_max`
+    /// rows, which must be at least one batch.
     pub(crate) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,

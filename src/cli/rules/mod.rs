@@ -154,6 +154,14 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
             print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
         }
 
+        let required = policy.logic.omittable_required_fields(&policy.event).join(", ");
+        if !required.is_empty() {
+            let name = &policy.id.name;
+            print_line(&format!(
+                "rules of {name} match if these are missing, unless in optional_fields: {required}"
+            ))?;
+        }
+
         if policy.stores_decisions() {
             let plan = match BatchPlan::new(policy, registry.catalog(), false) {
                 Ok(plan) => plan.to_string(),

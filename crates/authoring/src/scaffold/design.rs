@@ -18,6 +18,8 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) column_type: Type,
     pub(super) is_required: bool,
+    /// Whether some rows of the file lack a value.
+    pub(super) has_gaps: bool,
     pub(super) is_personal: bool,
     /// Whether the type is `TOKEN`, in which case `column_type` is that of the numbers.
     pub(super) is_token: bool,
@@ -34,6 +36,7 @@ impl Column {
             name,
             column_type,
             is_required: false,
+            has_gaps: false,
             is_personal: false,
             is_token: false,
             header,
@@ -191,7 +194,14 @@ impl Builder<'_> {
         let column_type = if is_time { Type::Timestamp } else { profile.value_type() };
 
         let input = if is_token { card_normalizer(profile, &name) } else { None };
-        Some(Column { is_personal, is_token, input, ..Column::new(name, column_type, Some(&profile.header)) })
+        let has_gaps = profile.present < self.file.rows;
+        Some(Column {
+            has_gaps,
+            is_personal,
+            is_token,
+            input,
+            ..Column::new(name, column_type, Some(&profile.header))
+        })
     }
 
     /// Takes a column that must not be stored.

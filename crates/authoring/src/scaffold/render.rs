@@ -91,7 +91,7 @@ fn write_event(out: &mut String, table: &str, design: &Design) -> fmt::Result {
     let id = &design.id.name;
     let time = &design.time.name;
     writeln!(out, "\n[event]\ntable = \"{table}\"\nhistory = \"events\"\nid = \"{id}\"\ntime = \"{time}\"")?;
-    writeln!(out, "time_mode = \"event\"  # use \"arrival\" if callers could backdate events")?;
+    writeln!(out, "time_mode = \"event\"  # use \"arrival\" if callers could date events as they like")?;
     writeln!(out, "label = \"label\"")?;
     if design.roles.label.is_some() {
         writeln!(out, "fraud = {}", quoted_list(&design.fraud_labels()))?;
@@ -113,8 +113,12 @@ fn write_event(out: &mut String, table: &str, design: &Design) -> fmt::Result {
         writeln!(out, "minor_units = {}", design.roles.has_minor_units)?;
     }
 
-    if !design.discarded.is_empty() {
-        let names = Vec::from_iter(design.discarded.iter().map(|field| field.name.clone()));
+    // An event without an amount must not pass a limit.
+    let is_amount = |column: &Column| design.amount.as_ref().is_some_and(|amount| amount.name == column.name);
+    let optional =
+        design.columns().filter(|column| column.has_gaps && !column.is_required && !is_amount(column));
+    let names = Vec::from_iter(optional.chain(&design.discarded).map(|field| field.name.clone()));
+    if !names.is_empty() {
         writeln!(out, "optional_fields = {}", quoted_list(&names))?;
     }
 
@@ -248,7 +252,7 @@ fn write_rules(out: &mut String, suggestions: &Suggestions) -> fmt::Result {
     }
 
     writeln!(out, "\n# The score is the sum of the points, up to 100.\n[score]")?;
-    writeln!(out, "coverage = 0  # a rule whose values are missing does not match")?;
+    writeln!(out, "coverage = 0  # a rule without a history or an optional field does not match")?;
     if suggestions.rules.iter().any(|rule| !rule.declines) {
         let limit = DECLINE_POINTS - 1;
         writeln!(out, "groups = {{ {REVIEW_GROUP} = {limit} }}  # these rules never add up to a decline")?;

@@ -422,11 +422,13 @@ impl Search {
 
             let phrases = conditions.iter().map(|condition| {
                 let candidate = &self.candidates[condition.column];
-                let mut phrase = Phrase::new(candidate, condition.test, &data.categories[condition.column]);
-                if self.needs_guards && condition.test != Test::Missing {
-                    phrase.when = format!("given({}) && {}", candidate.name, phrase.when);
+                let phrase = Phrase::new(candidate, condition.test, &data.categories[condition.column]);
+                let needs_guard = self.needs_guards || data.has_faults[condition.column];
+                if needs_guard && condition.test != Test::Missing {
+                    phrase.guarded(candidate)
+                } else {
+                    phrase
                 }
-                phrase
             });
             let phrase = Phrase::all(&Vec::from_iter(phrases));
 
@@ -469,7 +471,10 @@ impl Search {
             let Some(threshold) = threshold.map(|threshold| threshold.max(floor)) else { continue };
             let hits = count(remaining.extract_if(.., |example| example.values[index] > threshold));
 
-            let phrase = Phrase::all(&[Phrase::above(&self.candidates[index], threshold)]);
+            let candidate = &self.candidates[index];
+            let phrase = Phrase::above(candidate, threshold);
+            let phrase =
+                Phrase::all(&[if data.has_faults[index] { phrase.guarded(candidate) } else { phrase }]);
             let rule = self.fields(phrase, 0.0, false);
             let hits_per_day = tenths(hits.weight() / data.days);
             result.rules.push(SuggestedRule {

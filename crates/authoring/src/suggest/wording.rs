@@ -61,6 +61,11 @@ impl Phrase {
         }
     }
 
+    /// Makes the condition false if the candidate has no value.
+    pub(super) fn guarded(self, candidate: &Candidate) -> Phrase {
+        Phrase { when: format!("given({}) && {}", candidate.name, self.when), ..self }
+    }
+
     /// Returns the conjunction of one or more phrases, which is named after the first.
     pub(super) fn all(phrases: &[Phrase]) -> Phrase {
         let join =

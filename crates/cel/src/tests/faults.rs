@@ -9,8 +9,8 @@ const DDL: &str = "
         code VARCHAR(9), shop VARCHAR(9), email VARCHAR(9), note VARCHAR(9));
     CREATE TABLE cards (card VARCHAR(9) NOT NULL, spread FLOAT DEFAULT 0, opened TIMESTAMP, PRIMARY KEY (card));";
 
-/// Returns the fault of an unknown condition, for an event whose `device`, `email` and `note` are optional. It has
-/// no `shop` or `note`, and a blank `device` and `email`.
+/// Returns the fault of an unknown condition, for an event whose `device`, `email` and `note` are optional.
+/// It has no `shop` or `note`, and a blank `device` and `email`.
 fn fault(condition: &str, card: &str) -> Option<String> {
     let history = [("pays", "pays", "at")];
     let policy = Policy::new(DDL, "pays", &["blocked"]).entity("holder", Some("cards"), &history);

@@ -130,14 +130,15 @@ fn overflowed_decimal_sum_does_not_wrap() {
 }
 
 #[test]
-fn overflow_never_allows_and_division_by_zero_never_declines() {
+fn overflow_never_allows_and_only_the_events_own_zero_divisor_declines() {
     let allow = "[[rule]]\nname = 'vip'\nwhen = 'size * size > 0'\naction = 'PASS'\nprecedence = 'allow'";
     let mut database = running(&edited("", "", allow));
     assert_eq!(decide(&mut database, 4_000_000_000), ("STOP".to_string(), Json::Null));
 
     let overruled = json!(["r0 has action STOP, but vip takes precedence."]);
     assert_eq!(decide(&mut database, 6), ("PASS".to_string(), overruled));
-    assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "PASS");
+    assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "STOP");
+    assert_eq!(decide(&mut running(&pack_of(&["size / owner.things.size() > 5"])), 9).0, "PASS");
 
     let mild = "[[rule]]\nname = 'small'\nwhen = 'size * size < 100'\naction = 'REVIEW'\n[[rule]]";
     assert_eq!(decide(&mut running(&edited("[[rule]]", mild, "")), 4_000_000_000).0, "STOP");
@@ -690,7 +691,11 @@ fn missing_event_value_is_unknown_even_if_history_also_lacks_it() {
 
     for condition in conditions {
         let is_new = format!("owner.things.size() > 0 && !owner.things.exists(t, {condition})");
-        let mut database = running(&pack_of(&[&is_new, &format!("!owner.things.all(t, {condition})")]));
+        let mut pack = pack_of(&[&is_new, &format!("!owner.things.all(t, {condition})")]);
+        pack.files[1].1 = pack.files[1]
+            .1
+            .replace("time = 'at'", "time = 'at', optional_fields = ['size', 'price', 'kind']");
+        let mut database = running(&pack);
         let mut action = |values: [Value; 3]| {
             let result = database.call("things", [&[1_i64.into(), Value::Null], &values[..]].concat());
             result.unwrap().get::<String>("action")
@@ -724,7 +729,8 @@ fn explanation_names_a_missing_entity_key() {
     let remarks = |condition: &str| {
         let mut pack =
             edited("'owner_id' }", "'owner_id', sort = { column = 'kind', read = 'strict' } }", "");
-        pack.files[1].1 = pack.files[1].1.replace("size > 5", condition);
+        let policy = pack.files[1].1.replace("size > 5", condition);
+        pack.files[1].1 = policy.replace("time = 'at'", "time = 'at', optional_fields = ['kind']");
         let mut database = running(&with_ddl(pack, "CREATE INDEX things_of_kind ON things (kind, at);"));
         [Value::Null, "a".into()].map(|kind| explained_with(&mut database, 1, kind).1["remarks"].clone())
     };

@@ -144,7 +144,9 @@ fn score_formula_handles_points_limits_and_missing_values() {
         ("cents + points", rule, 9, None, "BLOCK", -1),
         ("seen + points", &rule.replace("id ==", "cents =="), 1, None, "PASS", 0),
     ] {
-        let mut harness = Harness::new(&pack(&format!("[score]\nvalue = '{value}'\n{LEVELS}{rule}"), &[]));
+        let optional = ("[entities]", "optional_fields = ['cents']\n[entities]");
+        let mut harness =
+            Harness::new(&pack(&format!("[score]\nvalue = '{value}'\n{LEVELS}{rule}"), &[optional]));
         let why = if score < 0 { r#"["Missing: cents"]"# } else { "[]" };
         let expected = [action.into(), Value::SmallInt(score), why.into()];
         assert_eq!(call(&mut harness, "Pay", id, cents)[..3], expected, "{value} with {cents:?}");

@@ -11,6 +11,7 @@ mod edge_cases;
 mod erasure;
 mod evasion;
 mod event_time;
+mod faults;
 mod features;
 mod follow_ups;
 mod formats;

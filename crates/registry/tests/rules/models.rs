@@ -19,7 +19,7 @@ const SCHEMA: &str = "CREATE TABLE payments (customer_id BIGINT NOT NULL, cents 
     CREATE INDEX payments_of_customer ON payments (customer_id, at);";
 
 const POLICY: &str = r#"policy = "Pay"
-event = { table = "payments", time = "at" }
+event = { table = "payments", time = "at", optional_fields = ["cents", "drift", "country"] }
 entities = { customer = "customer_id" }
 otherwise = { action = "PASS" }
 let = { past = 'customer.payments.within("30d")' }

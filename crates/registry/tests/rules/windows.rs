@@ -85,16 +85,20 @@ fn time_of(row: RowRef<'_>) -> i64 {
     row.integer(TIME_OFFSET, 8)
 }
 
+/// The index of each entity's key among the values of an event.
+const KEYS: [usize; 2] = [0, 6];
+
 /// Rule inputs that scan plain lists and count the scans. If `stored` is set, it provides running totals.
 struct ListInputs<'a> {
     rows: &'a [Vec<RowRef<'a>>; 2],
     stored: Option<&'a StoreInputs<'a>>,
+    event: &'a [Value],
     scans: Cell<usize>,
 }
 
 impl RuleInputs for ListInputs<'_> {
-    fn is_known(&self, _: usize) -> bool {
-        true
+    fn is_known(&self, entity: usize) -> bool {
+        self.event[KEYS[entity]] != Value::from("")
     }
 
     fn row(&self, _: usize) -> Option<RowRef<'_>> {
@@ -108,7 +112,10 @@ impl RuleInputs for ListInputs<'_> {
         times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.scans.set(self.scans.get() + 1);
+        // The search for a row after the event reads at most one.
+        let is_scan =
+            self.event[1] != Value::Timestamp(times.start().saturating_sub(1)) && *times.start() < i64::MAX;
+        self.scans.set(self.scans.get() + usize::from(is_scan));
         self.rows[entity].iter().rev().copied().filter(|row| times.contains(&time_of(*row))).all(visit);
     }
 
@@ -251,7 +258,7 @@ impl Model {
     /// number of scans that running totals could not replace.
     fn compare(&self, stores: &[Store; 2], policy: &Policy, event: &[Value]) -> usize {
         let Value::Timestamp(at_us) = event[1] else { unreachable!() };
-        let rows = [0, 6].map(|key| {
+        let rows = KEYS.map(|key| {
             self.rows
                 .iter()
                 .filter(|row| row.0[key] == event[key])
@@ -266,8 +273,8 @@ impl Model {
             event,
         );
 
-        let list = ListInputs { rows: &rows, stored: None, scans: Cell::new(0) };
-        let totals = ListInputs { rows: &rows, stored: Some(&stored), scans: Cell::new(0) };
+        let list = ListInputs { rows: &rows, stored: None, event, scans: Cell::new(0) };
+        let totals = ListInputs { rows: &rows, stored: Some(&stored), event, scans: Cell::new(0) };
         let expected = policy.logic.program.observe(event, at_us, &list);
         assert_eq!(policy.logic.program.observe(event, at_us, &totals), expected, "{event:?}");
         assert_eq!(policy.logic.program.observe(event, at_us, &stored), expected, "{event:?}");

@@ -80,6 +80,8 @@ impl PolicyCompiler<'_> {
             sources: sources.into_iter().map(source).collect(),
             assignments: assignments.into_iter().map(Arc::new).collect(),
             secrets,
+            required: Default::default(),
+            required_results: Vec::new(),
         });
 
         Some(())

@@ -124,7 +124,7 @@ impl PolicyCompiler<'_> {
     }
 
     fn check_optional_fields(&mut self, definition: &EventDefinition, event: &EventTable) {
-        let known = || event.fields().iter().map(|field| field.name.as_str());
+        let known = || event.fields().iter().chain(&event.parameters).map(|field| field.name.as_str());
         for entry in &definition.optional_fields {
             let name = entry.get_ref();
             if !known().any(|known| known.eq_ignore_ascii_case(name)) {

@@ -25,6 +25,7 @@ mod messages;
 mod models;
 pub mod pack_schema;
 pub mod recovery;
+mod required_fields;
 pub mod routing;
 mod rules;
 mod scan_limit;
@@ -313,6 +314,10 @@ impl PolicyCompiler<'_> {
         let mut outputs = self.outputs(&event);
 
         let mut compiler = Compiler::new(self.names(&event, &entities));
+        if self.is_synchronous() && !event.table.time_bounds.is_replay() {
+            compiler.cover_later_events(event.table.time);
+        }
+
         let features = self.named_expressions(&mut compiler);
         let groups = self.groups();
         let mut rules = self.rules(&mut compiler, &groups);
@@ -331,6 +336,13 @@ impl PolicyCompiler<'_> {
 
         // Only the finished program knows which histories are read, and therefore need an index.
         let entities = self.paths(&event, entities, &program)?;
+        let required = self.required_fields(
+            &mut event.table,
+            &entities,
+            &program,
+            (&rules, scoring.as_ref()),
+            &features,
+        );
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
         let is_local = effects.all(|effect| effect.is_local(&entities))
@@ -379,6 +391,7 @@ impl PolicyCompiler<'_> {
                 rule_positions: rule_positions(&rules),
                 rules,
                 program,
+                required,
                 features,
                 computed,
                 scoring,

@@ -3,6 +3,7 @@
 use super::json_event::YEARS_US;
 use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT, with_text_of};
 use std::ops::Range;
+use tollgate_cel::is_blank;
 use tollgate_procedures::parameter::{ParameterError, value_of};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -151,6 +152,21 @@ fn round(table: &EventTable, values: &mut [Value]) -> Result<(), ParameterError>
     Ok(())
 }
 
+/// Returns the value that replaces a blank entity key. Otherwise, all events with one would share a history.
+#[cold]
+fn omitted_key(table: &EventTable, key: usize) -> Result<Value, ParameterError> {
+    // The call has been routed by its partitioning key, so that cannot change.
+    if key == table.home || !table.parameters[key].nullable {
+        return Err(ParameterError::value(
+            &table.names[key],
+            key,
+            "must not be blank because it identifies an entity",
+        ));
+    }
+
+    Ok(table.defaults[key].clone())
+}
+
 /// Rounds the values of an event, validates its time and ID, and returns the time.
 #[inline(always)]
 pub(super) fn finish_values(
@@ -162,6 +178,11 @@ pub(super) fn finish_values(
 
     if !table.rounded.is_empty() {
         round(table, values)?;
+    }
+    for &key in &table.text_keys {
+        if matches!(values[key], Value::Varchar(_)) && is_blank(&values[key]) {
+            values[key] = omitted_key(table, key)?;
+        }
     }
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);

@@ -7,7 +7,7 @@
 use super::{event_parameters, tokens::TokenKey};
 use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
 use std::borrow::Cow;
-use tollgate_cel::budget;
+use tollgate_cel::{Fault, budget};
 use tollgate_procedures::parameter::{ParameterError, ValueError, value_of};
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
@@ -236,6 +236,14 @@ fn evaluate(
     // The decision time replaces an omitted event time, but not an invalid one.
     let is_time_sent = *slot == table.time && formula.variables.iter().any(|read| !slots[*read].is_null());
     if value.is_null() && column.nullable && !is_time_sent {
+        // A column that is normalized from itself can be omitted like any other, and a token is not missing.
+        let is_excused = |field: usize| field == *slot || !slots[field].is_null();
+        let fault = inputs.required_results.contains(slot).then(|| formula.fault(&visible, &inputs.required));
+        match fault.flatten() {
+            Some(Fault::MissingField { field, .. }) if is_excused(field) => {}
+            Some(fault) => return Err(format!("cannot be computed: {fault}")),
+            None => {}
+        }
         value = default_of(table, *slot);
     } else if value.is_null() {
         let cause = formula.missing(&visible).filter(|missing| missing.expression != column.name);

@@ -9,7 +9,7 @@ use super::{
     is_token,
 };
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
-use tollgate_cel::{Formula, budget};
+use tollgate_cel::{Formula, RequiredFields, budget};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::value::Value;
 
@@ -26,6 +26,10 @@ pub(crate) struct ComputedInputs {
     pub(crate) assignments: Vec<Arc<Assignment>>,
     /// The slots that hold plaintext which must not be stored.
     pub(crate) secrets: BTreeSet<usize>,
+    /// The required fields, by slot.
+    pub(crate) required: RequiredFields,
+    /// The slots of the results that the rules depend on. An event that cannot produce one is rejected.
+    pub(crate) required_results: Vec<usize>,
 }
 
 /// A field that expressions can read, but that is not stored.

@@ -47,6 +47,8 @@ pub struct EventTable {
     pub(crate) time_bounds: TimeBounds,
     /// The index of the partitioning key.
     pub home: usize,
+    /// The entity keys for which a blank string counts as an omitted value.
+    pub(crate) text_keys: Vec<usize>,
     /// The index of the event ID.
     pub id: Option<usize>,
     /// Whether IDs are checked in all partitions even if the rules need only one.

@@ -61,7 +61,7 @@ impl TimeBounds {
         }
     }
 
-    /// Returns whether the policy is meant for past events.
+    /// Returns whether the policy is meant for past events, whose windows end at their own time.
     pub(crate) fn is_replay(&self) -> bool {
         matches!(self.mode, TimeMode::Replay | TimeMode::Any)
     }

@@ -13,7 +13,7 @@ use tollgate_schema::{
 pub struct Feature {
     pub name: String,
     pub kind: Kind,
-    pub(crate) expression: ExpressionId,
+    pub expression: ExpressionId,
 }
 
 /// An expression that fills a column or a response field.

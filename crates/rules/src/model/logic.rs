@@ -2,12 +2,14 @@
 
 use super::{
     evaluation::ObservedEvent,
+    event::EventTable,
     features::{ComputedOutput, Feature},
     rule::{Precedence, Rule, SideEffect},
-    scoring::Scoring,
+    scoring::{SCORE_MAX, Scoring},
 };
-use tollgate_cel::{ExpressionId, Program, Read};
+use tollgate_cel::{ExpressionId, Fault, Program, Read, RequiredFields, RuleInputs};
 use tollgate_procedures::transaction::Outcome;
+use tollgate_schema::value::Value;
 
 /// The compiled rules, scoring and actions of a policy.
 #[derive(Debug)]
@@ -16,6 +18,8 @@ pub struct RuleLogic {
     /// Maps the index of a condition in `program` to the index of its rule.
     pub(crate) rule_positions: Vec<u16>,
     pub program: Program,
+    /// `None` for delayed and scheduled rules, which decide nothing.
+    pub(crate) required: Option<RequiredFields>,
     pub features: Vec<Feature>,
     pub computed: Vec<ComputedOutput>,
     pub scoring: Option<Scoring>,
@@ -53,6 +57,50 @@ impl RuleLogic {
     pub fn overflows(&self, rule: &Rule, observed: &ObservedEvent<'_>) -> bool {
         self.program.overflows(rule.condition, observed.event, observed.at_us, observed.observations)
             || self.overflows_scan_limit(rule.condition, observed)
+    }
+
+    /// Returns the fault of the event that leaves an expression without a value. It makes an adverse rule
+    /// match, and gives a score formula the highest score.
+    #[inline]
+    pub fn fault(&self, id: ExpressionId, observed: &ObservedEvent<'_>) -> Option<Fault> {
+        let ObservedEvent { event, at_us, observations } = *observed;
+        self.program.fault(id, event, at_us, observations, self.required.as_ref()?)
+    }
+
+    /// Returns the fault that gave the score formula the highest score. `hits` are the matched rules.
+    pub fn score_fault<'r>(
+        &self,
+        observed: &ObservedEvent<'_>,
+        score: Option<i16>,
+        hits: impl Iterator<Item = &'r Rule>,
+    ) -> Option<Fault> {
+        let scoring = self.scoring.as_ref().filter(|_| score.map(i64::from) == Some(SCORE_MAX))?;
+        let formula = scoring.formula.as_ref()?;
+        let event = &formula.event(observed.event, scoring.points(hits));
+        self.fault(formula.expression, &ObservedEvent { event, ..*observed })
+    }
+
+    /// Returns the names of the required fields that callers can omit, which makes rules match.
+    pub fn omittable_required_fields<'l>(&'l self, event: &EventTable) -> Vec<&'l str> {
+        let Some(required) = &self.required else { return Vec::new() };
+        let conditions = self.rules.iter().filter(|rule| self.is_adverse(rule)).map(|rule| rule.condition);
+        let formula = self.scoring.as_ref().and_then(|scoring| Some(scoring.formula.as_ref()?.expression));
+        let read = self.program.fields_read(conditions.chain(formula), &required.keys);
+
+        let can_be_null = |field: &&usize| {
+            event.parameters[**field].nullable
+                && event.defaults[**field].is_null()
+                && !event.now_values.contains(field)
+        };
+        let fields = read.range(..event.parameters.len()).filter(can_be_null);
+        fields.filter_map(|field| required.names[*field].as_deref()).collect()
+    }
+
+    /// Returns false if no rule can match an event. This is much cheaper than evaluating them.
+    #[inline]
+    pub(crate) fn may_match(&self, event: &[Value], at_us: i64, inputs: &impl RuleInputs) -> bool {
+        self.program.may_match(at_us, inputs)
+            || self.required.as_ref().is_some_and(|required| required.are_missing_from(event))
     }
 
     /// Returns whether any rule has an active guard.

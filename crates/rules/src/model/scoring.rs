@@ -40,7 +40,8 @@ impl ScoreFormula {
         if self.uses_points { [event, &[Value::BigInt(points)]].concat().into() } else { event.into() }
     }
 
-    /// Returns the clamped score. An overflow gives the highest score, so that a huge amount cannot avoid it.
+    /// Returns the clamped score. An overflow or a fault of the event gives the highest score, so that a huge
+    /// or missing amount cannot avoid it.
     #[inline(never)]
     pub(crate) fn score(
         &self,
@@ -57,6 +58,7 @@ impl ScoreFormula {
             Ok(value) => ScoreFormula::truncate(&value).unwrap_or(0),
             Err(_) if program.value_overflows(self.expression, &event, at_us, observations) => SCORE_MAX,
             Err(_) if logic.overflows_scan_limit(self.expression, &observed) => SCORE_MAX,
+            Err(_) if logic.fault(self.expression, &observed).is_some() => SCORE_MAX,
             Err(missing) => return Err(missing),
         };
 

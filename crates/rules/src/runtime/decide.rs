@@ -7,7 +7,7 @@ use super::{
     buffers::Buffers,
     cells::{Cell, ListFormat},
     control_group, decision_ids,
-    evaluation::{self, Positions},
+    evaluation::{self, Hits},
     inputs::{StoreInputs, Stores},
     journal, late_events,
     output_rows::{self, OtherColumns},
@@ -175,7 +175,7 @@ pub(super) fn decide<'p, T>(
     // Evaluate before writing, so that the event does not appear in its own history.
     let mut partitions = Partitions::of(tx, &policy.sources);
     partitions.backlog_us = event_backlog_time(&policy.event, event.at_us, queued_us, now_us);
-    let mut hits = Positions::new();
+    let mut hits = Hits::default();
     let mut decision = match refusal {
         Some(reason) => refused(policy, event, reason, now_us, buffers),
         None => {
@@ -190,7 +190,7 @@ pub(super) fn decide<'p, T>(
         && refusal.is_none()
         && !buffers.observations.exceed_scan_limit()
     {
-        control_group::draw(policy, control, &mut partitions, home, &mut decision, &hits)?;
+        control_group::draw(policy, control, &mut partitions, home, &mut decision, &hits.counted)?;
     }
 
     // A row leads only to the first decision on its event ID, so a further one must be stored.
@@ -216,7 +216,7 @@ pub(super) fn decide<'p, T>(
 
     let StoredDecision { event, evaluation, at_us, .. } = &decided.decision;
     note_if_restamped(policy, *at_us, queued_us);
-    count(policy, tx, event, evaluation, &hits);
+    count(policy, tx, event, evaluation, &hits.counted);
 
     let response = respond(&decided, false, &mut buffers.text);
     buffers.reclaim(&mut decided);
@@ -283,24 +283,23 @@ fn refused<'p>(
     new_decision(policy, event, evaluation, Vec::new(), extras, now_us)
 }
 
-/// Evaluates the active and shadow rules without writing. `counted` receives the indexes of the matched rules
-/// that are not muted.
+/// Evaluates the active and shadow rules without writing. `matched` receives the rules that matched.
 #[inline(always)]
 pub(super) fn assess<'p>(
     policy: &'p Policy,
     stores: Stores<'_>,
     event: Event,
-    counted: &mut Positions,
+    matched: &mut Hits,
     buffers: &mut Buffers,
 ) -> Result<StoredDecision<'p>, Abort> {
-    debug_assert!(counted.is_empty(), "the hits of an earlier event would be overwritten");
+    debug_assert!(matched.counted.is_empty(), "the hits of an earlier event would be overwritten");
 
     let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
     inputs.require_indexes(&policy.trigger.routing)?;
 
     let Stores { home, now_us, .. } = stores;
     if let Some(outcome) = unflagged::outcome_without_match(policy)
-        && !policy.logic.program.may_match(event.at_us, &inputs)
+        && !policy.logic.may_match(&event.values, event.at_us, &inputs)
     {
         let evaluation = evaluation::without_rules(&policy.logic.otherwise, outcome, Texts::default());
         return Ok(new_decision(policy, event, evaluation, Vec::new(), DecisionExtras::default(), now_us));
@@ -327,7 +326,7 @@ pub(super) fn assess<'p>(
     // Storing the observations lets the decision be explained after the data has changed.
     buffers.observation_bytes.clear();
     buffers.observations.encode(&mut buffers.observation_bytes);
-    *counted = hits.counted;
+    *matched = hits;
     Ok(new_decision(policy, event, evaluation, take(&mut buffers.observation_bytes), extras, now_us))
 }
 
@@ -347,13 +346,13 @@ pub fn evaluate_in_background(
     let held = partitions.held_stores();
 
     let event = Event { values, at_us, id: None };
-    let mut hits = Positions::new();
+    let mut hits = Hits::default();
     let mut buffers = Buffers::default();
     let mut decision = assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut buffers)?;
     drop(held);
 
     // No caller sees the reason, and the decision is not stored.
-    let is_unevaluated = hits.is_empty()
+    let is_unevaluated = hits.counted.is_empty()
         && buffers.observations.exceed_scan_limit()
         && !decision.evaluation.reasons.is_empty();
 
@@ -362,7 +361,7 @@ pub fn evaluate_in_background(
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
 
-    if is_unevaluated || !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
+    if is_unevaluated || !hits.counted.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
         // A backtest has no ring, and nothing reads or trims its streams.
         if partitions.ring().is_some() {
@@ -399,7 +398,7 @@ fn persist(
     partitions: &mut Partitions<'_, '_>,
     home: usize,
     decided: &IdentifiedDecision<'_>,
-    hits: &[u16],
+    hits: &Hits,
     columns: OtherColumns<'_>,
     scratch: &mut String,
 ) -> Result<(), Abort> {

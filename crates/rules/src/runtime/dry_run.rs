@@ -4,7 +4,7 @@
 use super::{
     buffers::Buffers,
     decide,
-    evaluation::Positions,
+    evaluation::Hits,
     inputs::Stores,
     retries::{self, Precedent},
     stored_decision::{IdentifiedDecision, StoredDecision},
@@ -72,7 +72,7 @@ fn respond(
         Some(stored) => stored.decision,
         None => {
             event_parameters::resolve_time(&policy.event, &mut event, None, stores.now_us)?;
-            decide::assess(policy, stores, event, &mut Positions::new(), &mut Buffers::default())?
+            decide::assess(policy, stores, event, &mut Hits::default(), &mut Buffers::default())?
         }
     };
 

@@ -3,7 +3,8 @@
 
 use super::{buffers::Buffers, overflow, precedence, scan_limit};
 use crate::model::{
-    Evaluation, NO_LEVEL, NO_SCORE, ObservedEvent, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts,
+    Evaluation, NO_LEVEL, NO_SCORE, ObservedEvent, Precedence, Rule, RuleLogic, SCORE_MAX, TEXTS_BYTES_MAX,
+    Texts,
 };
 use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take};
@@ -17,6 +18,9 @@ pub struct Hits {
     pub counted: Positions,
     /// The matches that have no effect because the rule is suppressed or demoted.
     pub(crate) muted: Vec<u16>,
+    /// The counted rules that match only through a fault of the event. They have no side effects, so that an
+    /// integration error cannot penalize a customer beyond this event.
+    pub unevaluated: Vec<u16>,
     /// Whether the action depends on a value that exceeded the scan limit.
     pub(crate) is_past_scan_limit: bool,
 }
@@ -63,7 +67,8 @@ fn evaluate_rules<'p>(
     buffers: &mut Buffers,
 ) -> (Evaluation<'p>, Hits) {
     observe(&mut buffers.observations);
-    let evaluated = evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
+    let (evaluated, has_assumed_hits) =
+        evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
     let mut hits = Hits::default();
     let mut decided_table = None;
 
@@ -93,8 +98,11 @@ fn evaluate_rules<'p>(
     };
 
     let mut evaluation = build_result(logic, event, at_us, &hits.counted, unknown, buffers);
+    let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
+    if has_assumed_hits || evaluation.score.map(i64::from) == Some(SCORE_MAX) {
+        hits.unevaluated = overflow::report_faults(logic, &observed, &hits.counted, &mut evaluation);
+    }
     if buffers.observations.exceed_scan_limit() {
-        let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
         hits.is_past_scan_limit =
             scan_limit::enforce(logic, &observed, &hits.counted, &mut is_muted, &mut evaluation);
     }
@@ -102,8 +110,8 @@ fn evaluate_rules<'p>(
     (evaluation, hits)
 }
 
-/// Evaluates the conditions. An adverse rule that overflows counts as a match, so that a huge amount cannot
-/// bypass a limit.
+/// Evaluates the conditions, and returns whether any unknown one counts as a match. That keeps a huge,
+/// missing or invalid amount from bypassing a limit.
 #[inline(always)]
 fn evaluate_conditions(
     logic: &RuleLogic,
@@ -111,17 +119,20 @@ fn evaluate_conditions(
     at_us: i64,
     observations: &Observations,
     is_muted: &mut impl FnMut(&Rule) -> bool,
-) -> tollgate_cel::ConditionResults {
+) -> (tollgate_cel::ConditionResults, bool) {
     let mut evaluated = logic.program.evaluate(event, at_us, observations);
-    let observed = ObservedEvent { event, at_us, observations };
-    let overflow_hits = evaluated
-        .has_overflow()
-        .then(|| overflow::overflow_hits(logic, evaluated.unknown(), &evaluated, &observed, is_muted));
-    if let Some(hits) = overflow_hits {
-        evaluated.assume_true(hits);
+    if evaluated.unknown().len() == 0 {
+        return (evaluated, false);
     }
 
-    evaluated
+    let observed = ObservedEvent { event, at_us, observations };
+    let assumed = overflow::assumed_hits(logic, &evaluated, &observed, is_muted);
+    let has_assumed_hits = !assumed.is_empty();
+    if has_assumed_hits {
+        evaluated.assume_true(assumed);
+    }
+
+    (evaluated, has_assumed_hits)
 }
 
 /// Returns the result for a caller whose deadline has passed.

@@ -17,6 +17,7 @@ use crate::{
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
+use tollgate_cel::is_blank;
 use tollgate_procedures::{
     Abort, Tx,
     callee::PolicyDecision,
@@ -103,7 +104,7 @@ impl FastPath {
         } else {
             let inputs = StoreInputs::new(&policy.sources, Stores::from_transaction(tx), &event);
             inputs.require_indexes(&policy.trigger.routing)?;
-            if policy.logic.program.may_match(at_us, &inputs) {
+            if policy.logic.may_match(&event, at_us, &inputs) {
                 return Ok(None);
             }
 
@@ -157,6 +158,7 @@ impl FastPath {
         let Value::Timestamp(at_us) = event[table.time] else { return None };
         let is_valid = TIMES_US.contains(&at_us)
             && !event[table.home].is_null()
+            && !table.text_keys.iter().any(|key| is_blank(&event[*key]))
             && table.time_bounds.resolve(at_us, now_us).is_ok_and(|resolved_us| resolved_us == at_us);
         is_valid.then_some(at_us)
     }

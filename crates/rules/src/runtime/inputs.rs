@@ -7,7 +7,7 @@ use super::{
 };
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, Routing, clip, with_text_of};
 use std::{cell::Cell, ops::RangeInclusive};
-use tollgate_cel::{RuleInputs, WINDOW_LIMIT};
+use tollgate_cel::{RuleInputs, WINDOW_LIMIT, is_blank};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::TollgateBacklogEntries,
@@ -394,7 +394,7 @@ pub fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
 
 impl RuleInputs for StoreInputs<'_> {
     fn is_known(&self, entity: usize) -> bool {
-        !self.event[self.sources.entities[entity].value].is_null()
+        !is_blank(&self.event[self.sources.entities[entity].value])
     }
 
     fn row(&self, entity: usize) -> Option<RowRef<'_>> {
@@ -499,9 +499,13 @@ impl RuleInputs for StoreInputs<'_> {
         let is_local = path.is_home || self.all.is_empty();
         let table = super::ledgers::table_as_of(self.sources.system_tables.ids(), self.as_of_us, self.now_us);
 
+        if !self.is_known(entity) {
+            return None;
+        }
+
         // Skip formatting the key if the ledger table is empty.
         if is_local && !self.home.may_have_rows(table) {
-            return self.is_known(entity).then_some(0);
+            return Some(0);
         }
 
         with_text_of(key, |holder| {

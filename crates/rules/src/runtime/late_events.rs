@@ -262,6 +262,10 @@ impl RuleInputs for WithoutRows<'_> {
         corrections
     }
 
+    fn has_later_rows(&self) -> bool {
+        false
+    }
+
     fn window_limit(&self) -> usize {
         self.inputs.window_limit()
     }

@@ -1,32 +1,36 @@
-//! Handles rules that cannot be evaluated. An adverse rule whose arithmetic overflows is treated as a match,
-//! and the decision must be at least as strict as that rule alone would make it. Other failures reduce the
-//! coverage.
+//! Handles rules that cannot be evaluated. An adverse rule is treated as a match if its arithmetic overflows
+//! or the event is at [fault](Fault), and the decision must be at least as strict as that rule alone would
+//! make it. Other failures reduce the coverage.
 
-use crate::model::{ObservedEvent, Rule, RuleLogic, in_same_table, is_before};
+use crate::model::{Evaluation, ObservedEvent, Rule, RuleLogic, in_same_table, is_before};
 use std::collections::BTreeMap;
-use tollgate_cel::ExpressionId;
+use tollgate_cel::{ConditionResults, ExpressionId, Fault};
 
-/// Returns the overflowing conditions to treat as matches. Only one action applies, and only one row of a
+/// Returns the unknown conditions to treat as matches. Only one action applies, and only one row of a
 /// first-hit table, so treating a lenient rule as a match could hide a stricter rule. Where rules compete in
 /// this way, only the strictest are returned.
-#[cold]
-pub(crate) fn overflow_hits(
+#[inline(never)]
+pub(crate) fn assumed_hits(
     logic: &RuleLogic,
-    suspects: impl Iterator<Item = ExpressionId>,
-    results: &tollgate_cel::ConditionResults,
+    results: &ConditionResults,
     observed: &ObservedEvent<'_>,
     is_muted: &mut dyn FnMut(&Rule) -> bool,
 ) -> Vec<ExpressionId> {
     let rule = |condition: ExpressionId| &logic.rules[logic.rule_position(condition)];
+    let fails = |rule: &Rule| {
+        results.has_overflow() && logic.overflows(rule, observed)
+            || logic.fault(rule.condition, observed).is_some()
+    };
+    let mut overflows =
+        Vec::from_iter(results.unknown().map(rule).filter(|rule| fails(rule) && logic.is_adverse(rule)));
+    if overflows.is_empty() {
+        return Vec::new();
+    }
+
     // Only the first matching row of a first-hit table applies.
     let mut hits: Vec<&Rule> = results.hits().map(rule).collect();
     hits.dedup_by(|row, first| in_same_table(row, first));
-
-    let mut overflows: Vec<&Rule> = suspects
-        .map(rule)
-        .filter(|rule| logic.is_adverse(rule) && logic.overflows(rule, observed))
-        .filter(|row| !hits.iter().any(|hit| row.is_later_row_than(hit)))
-        .collect();
+    overflows.retain(|row| !hits.iter().any(|hit| row.is_later_row_than(hit)));
 
     let strictest = strictest_action(logic, &hits, &overflows, is_muted);
     let max_points = max_points_per_table(hits.iter().chain(&overflows).copied());
@@ -41,9 +45,42 @@ pub(crate) fn overflow_hits(
     overflows.into_iter().map(|rule| rule.condition).collect()
 }
 
+/// Starts the reasons with each distinct fault among `hits`, and returns the rules that matched because of
+/// one.
+#[cold]
+pub(crate) fn report_faults(
+    logic: &RuleLogic,
+    observed: &ObservedEvent<'_>,
+    hits: &[u16],
+    evaluation: &mut Evaluation<'_>,
+) -> Vec<u16> {
+    let rule = |hit: &u16| &logic.rules[usize::from(*hit)];
+    let mut unevaluated = Vec::new();
+    let mut faults: Vec<Fault> = Vec::new();
+    let mut reasons = Vec::new();
+
+    for hit in hits {
+        let Some(fault) = logic.fault(rule(hit).condition, observed) else { continue };
+        unevaluated.push(*hit);
+        if !faults.contains(&fault) {
+            reasons.push(format!("Rule {} could not be evaluated: {fault}", rule(hit).name));
+            faults.push(fault);
+        }
+    }
+
+    if let Some(fault) = logic.score_fault(observed, evaluation.score, hits.iter().map(rule)) {
+        reasons.push(format!("The score could not be evaluated: {fault}"));
+    }
+    if !reasons.is_empty() {
+        evaluation.reasons = reasons.iter().map(String::as_str).chain(evaluation.reasons.iter()).collect();
+    }
+
+    unevaluated
+}
+
 /// Counts the rules that could not be evaluated. Rows after the first match of a first-hit table are
 /// excluded, because they cannot affect the result.
-pub(crate) fn count_relevant_unknown(logic: &RuleLogic, results: &tollgate_cel::ConditionResults) -> usize {
+pub(crate) fn count_relevant_unknown(logic: &RuleLogic, results: &ConditionResults) -> usize {
     let rule = |condition: ExpressionId| &logic.rules[logic.rule_position(condition)];
     let mut hits = results.hits().map(rule).peekable();
     let mut last_hit = None;

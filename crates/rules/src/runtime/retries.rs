@@ -14,6 +14,7 @@ use crate::{
     formats::event_parameters::Event,
     model::{DecisionId, EventTable, Policy},
 };
+use tollgate_cel::is_blank;
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::value::Value;
 use tollgate_storage::{Store, WriteError};
@@ -133,7 +134,10 @@ fn previous_decision(
     let differs = |position: &usize| {
         // An omitted timestamp defaults to the current time, so it differs on every retry.
         let is_now = || event.values[*position] == Value::Timestamp(now_us);
+        let is_blank_key = || event_table.text_keys.contains(position) && is_blank(&values[*position]);
         values.get(*position) != event.values.get(*position)
+                // A stored key can be blank, if its column did not identify an entity at the time.
+                && !(is_blank_key() && event.values[*position] == event_table.defaults[*position])
                 // Ignore columns that were added after the original call.
                 && stored.has_column(event_table, *position)
                 && !(event_table.now_values.contains(position) && is_now())

@@ -95,12 +95,15 @@ impl Policy {
     ) {
         let routing = &self.trigger.routing;
         self.with_event(ring, parameters, decision_id, now_us, |event, home| {
+            // The windows of a late event also cover the rows that overtook it.
+            let until_us =
+                if self.event.time_bounds.is_replay() { event.at_us } else { event.at_us.max(now_us) };
             for history in &routing.histories {
                 let key = &event.values[history.key];
                 let from_us =
                     history.reach_us.map_or(i64::MIN, |reach_us| event.at_us.saturating_sub(reach_us));
                 if let Some(partition) = ring.partition_of_value(key) {
-                    visit(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us });
+                    visit(KeyRead { partition, table: history.table, key, times: from_us..=until_us });
                 }
             }
 

@@ -2,14 +2,15 @@
 //! entity column updates. Explanations use the same rule selection to report them.
 
 use super::{
-    ledgers::NewEntry, lists, precedence, stored_decision::IdentifiedDecision, system_tables::Partitions,
+    evaluation::Hits, ledgers::NewEntry, lists, precedence, stored_decision::IdentifiedDecision,
+    system_tables::Partitions,
 };
 use crate::model::{
     DecisionId, Ledger, LedgerKind, Policy, Rule, RuleLogic, SideEffect, clip, decision_id, hex, text_of,
 };
 use smallvec::SmallVec;
 use std::{borrow::Cow, cmp::Reverse};
-use tollgate_cel::{Observations, format_duration};
+use tollgate_cel::{Observations, format_duration, is_blank};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLists},
@@ -24,10 +25,10 @@ pub fn apply(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
-    hits: &[u16],
+    hits: &Hits,
 ) -> Result<bool, Abort> {
     // Most rules write nothing.
-    let has_effects = match hits {
+    let has_effects = match &hits.counted[..] {
         [] => !policy.logic.otherwise_side_effects.is_empty(),
         hits => hits.iter().any(|hit| !policy.logic.rules[usize::from(*hit)].side_effects.is_empty()),
     };
@@ -38,7 +39,7 @@ fn apply_all(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
-    hits: &[u16],
+    hits: &Hits,
 ) -> Result<bool, Abort> {
     let mut has_changed = false;
     for (rule, effect) in select_effects(&policy.logic, hits, decided.decision.evaluation.outcome) {
@@ -50,11 +51,12 @@ fn apply_all(
 /// Returns the side effects to apply for `hits`, each with its rule. The rule is `None` for `[otherwise]`.
 fn select_effects<'p>(
     logic: &'p RuleLogic,
-    hits: &[u16],
+    hits: &Hits,
     outcome: Outcome,
 ) -> impl Iterator<Item = (Option<&'p Rule>, &'p SideEffect)> {
-    let rules = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
-    let resolution = precedence::resolve(logic, rules.clone(), outcome);
+    let rule = |hit: &u16| &logic.rules[usize::from(*hit)];
+    let resolution = precedence::resolve(logic, hits.counted.iter().map(rule), outcome);
+    let rules = hits.counted.iter().filter(|hit| !hits.unevaluated.contains(hit)).map(rule);
 
     // If several rules set a column, the first one with the highest precedence wins.
     let mut writing: SmallVec<&Rule, 8> =
@@ -63,7 +65,7 @@ fn select_effects<'p>(
 
     let from_rules =
         writing.into_iter().flat_map(|rule| rule.side_effects.iter().map(move |effect| (Some(rule), effect)));
-    let otherwise: &[SideEffect] = if hits.is_empty() { &logic.otherwise_side_effects } else { &[] };
+    let otherwise: &[SideEffect] = if hits.counted.is_empty() { &logic.otherwise_side_effects } else { &[] };
     let otherwise = otherwise.iter().map(|effect| (None, effect));
     let mut columns = Vec::new();
 
@@ -81,7 +83,7 @@ fn select_effects<'p>(
 
 /// Describes each side effect in a sentence. Points are shown before capping, because the decision does not
 /// record the capped amount.
-pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
+pub fn describe(policy: &Policy, hits: &Hits, outcome: Outcome, event: &[Value]) -> Vec<String> {
     let describe_one = |(rule, effect): (Option<&Rule>, &SideEffect)| {
         let key = text_of(&event[effect.key(&policy.sources.entities)])?;
         let description = match effect {
@@ -128,7 +130,7 @@ fn apply_one(
     let now_us = partitions.now_us;
     let as_of_us = partitions.as_of_us();
     let key = &event[effect.key(&policy.sources.entities)];
-    let Some(holder) = text_of(key) else { return Ok(false) };
+    let Some(holder) = text_of(key).filter(|_| !is_blank(key)) else { return Ok(false) };
     let name = rule.map_or("", |rule| &rule.name);
     let reason = rule.and_then(|rule| rule_reason(&policy.logic, rule, decided));
 
