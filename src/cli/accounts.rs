@@ -41,7 +41,7 @@ enum UserAction {
         no_password: bool,
     },
     /// Replace a user's roles; takes effect immediately, including on open connections
-    #[command(name = "set-roles", alias = "roles")]
+    #[command(name = "set-roles")]
     Roles {
         #[command(flatten)]
         user: Name,
@@ -112,7 +112,6 @@ enum ApiKeyAction {
     /// Create an API key
     ///
     /// Prints the key to standard output. It cannot be retrieved later.
-    #[command(alias = "add")]
     Create {
         /// Name of the key (ASCII letters, digits and `-_.`)
         name: String,
@@ -130,7 +129,6 @@ enum ApiKeyAction {
         api: Api,
     },
     /// Revoke an API key permanently, including on open connections
-    #[command(alias = "remove")]
     Revoke {
         /// Name of the key
         name: String,

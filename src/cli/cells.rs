@@ -204,7 +204,7 @@ fn run_everywhere(known: &CellStatus, arguments: &[String]) -> Result<ExitCode> 
     for argument in arguments {
         let option = argument.split('=').next().unwrap_or_default();
         ensure!(
-            !["--url", "--http", "--volt-address", "--server", "-s"].contains(&option),
+            !["--url", "--volt-address"].contains(&option),
             "{option} would select the same node for every cell; put --url before the command"
         );
         ensure!(argument != "-", "standard input cannot be read once for each cell; use a file");

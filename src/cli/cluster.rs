@@ -77,7 +77,7 @@ enum Action {
         wait: Option<f64>,
     },
     /// List recent leader changes with their causes and timings
-    #[command(name = "elections", alias = "explain")]
+    #[command(name = "elections")]
     Explain(NodeUrl),
 }
 

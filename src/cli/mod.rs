@@ -261,33 +261,6 @@ mod tests {
     }
 
     #[test]
-    fn old_spellings_are_hidden_aliases() {
-        for (parent, old, new, rest) in [
-            ("rules", "list", "edit-list", "blocked entry"),
-            ("rules edit-list", "--heading", "--entry-column", "Card blocked --file a.csv"),
-            ("rules label", "--ids", "--id-column", "Ref pack.policy a.csv --as fraud"),
-            ("rules label", "--labels", "--label-column", "Kind pack.policy a.csv --id-column Ref"),
-            ("rules ledger", "uphold", "reject-appeal", "pack.ledger ann"),
-            ("export status", "--http", "--url", "gate"),
-            ("sql", "--server", "--volt-address", "gate"),
-            ("cluster", "explain", "elections", ""),
-            ("user", "roles", "set-roles", "ann admin"),
-        ] {
-            let parse_error = |words: &str| {
-                let line = format!("tollgate {parent} {words}");
-                Cli::try_parse_from(line.split_whitespace()).err().map(|error| error.to_string())
-            };
-            assert_eq!(parse_error(&format!("{old} {rest}")), None);
-            assert_eq!(parse_error(&format!("{new} {rest}")), None);
-
-            let help = parse_error("--help").unwrap();
-            let is_listed =
-                |name: &str| help.lines().any(|line| line.split_whitespace().next() == Some(name));
-            assert!(is_listed(new) && !is_listed(old) && !help.contains("[alias"), "{help}");
-        }
-    }
-
-    #[test]
     fn demo_commands_require_the_demo_feature() {
         let help = Cli::command().render_help().to_string();
         for name in ["demo", "simulate", "replay"] {
@@ -320,7 +293,7 @@ mod tests {
             &["tollgate", "fly"],
             &["tollgate", "load", "T"],
             &["tollgate", "call"],
-            &["tollgate", "status", "--server", "http://x"],
+            &["tollgate", "status", "--volt-address", "http://x"],
             &["tollgate", "simulate", "riders", "--rate", "fast"],
             &["tollgate", "simulate", "riders", "--rate", "-5"],
         ] {

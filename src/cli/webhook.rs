@@ -43,7 +43,6 @@ enum Action {
     /// Create a webhook
     ///
     /// Prints the signing secret to standard output. It cannot be retrieved later.
-    #[command(alias = "add")]
     Create {
         #[command(flatten)]
         target: Target,
@@ -81,7 +80,6 @@ enum Action {
     /// Resume sending
     Enable(Target),
     /// Delete a webhook and its undelivered messages
-    #[command(alias = "delete")]
     Remove(Target),
 }
 

@@ -188,7 +188,7 @@ fn node_with_uncancelable_call_gives_up_leadership() {
     let is_blocked = || report(&cluster.nodes[stuck]).nodes[0].view.warnings.concat().contains("is blocked");
     wait::until_true(is_blocked).expect("the stall is reported");
 
-    let back = ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()];
+    let back = ["cluster", "transfer", &stuck.to_string(), "--url", &other.http.to_string()];
     // The blocked node is either rejected as a successor or transfers leadership again.
     other.command(&back).output().unwrap();
     let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|response| response.is_success());

@@ -123,7 +123,7 @@ fn statistics_include_all_live_nodes() {
     {
         assert!(node.connect().call("@Statistics", &[Value::Varchar(selector.into())]).unwrap().is_success());
     }
-    let status = run_cli(node, &["status", "--server", &node.volt.to_string()]);
+    let status = run_cli(node, &["status", "--volt-address", &node.volt.to_string()]);
     let line = status.lines().find(|line| line.starts_with("CARDS ")).unwrap();
     assert_eq!(line.split_whitespace().nth(1), Some(&*CARDS.to_string()), "`status` reports a single node");
 

@@ -138,7 +138,7 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     let node = &cluster.nodes[0];
     let pack = write(elsewhere.path().join("limit"), "BLOCK");
     let deployed =
-        node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
+        node.command(&["rules", "deploy", &pack, "--url", &node.http.to_string()]).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
 
     // The deployment prints a warning only if the leader's pack files are older than another node's. On a

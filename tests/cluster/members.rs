@@ -37,7 +37,7 @@ fn run_failing(node: &Server, arguments: &[&str]) -> String {
 
 /// Returns the output of `cluster status`. Ignores the exit code, which is nonzero while any member lags.
 fn status_of(node: &Server) -> String {
-    let output = node.command(&["cluster", "status", "--http", &node.http.to_string()]).output().unwrap();
+    let output = node.command(&["cluster", "status", "--url", &node.http.to_string()]).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -84,7 +84,7 @@ fn scale_out_disk_loss_and_node_replacement_under_load() {
     fourth.spawn();
     run_cli(&cluster.nodes[(leader + 1) % 3], &["cluster", "replace", &leader.to_string(), "3"]);
     wait_for_log(&cluster.nodes[leader], "this node was removed");
-    run_failing(&fourth, &["cluster", "status", "--http", &cluster.nodes[leader].http.to_string()]);
+    run_failing(&fourth, &["cluster", "status", "--url", &cluster.nodes[leader].http.to_string()]);
     cluster.nodes[leader] = fourth;
     cluster.leader();
     assert_eq!(transfer(&cluster.nodes[0], "3"), "3 is now the leader\n");
@@ -125,8 +125,8 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     let upgrade_notice = "is not active until these nodes are upgraded or removed: 2";
     let http = node.http.to_string();
     let volt = node.volt.to_string();
-    assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
-    assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
+    assert!(run_failing(node, &["rules", "deploy", PACK, "--url", &http]).contains(upgrade_notice));
+    assert!(run_failing(node, &["call", "--volt-address", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
 
     let status = status_of(node);
     assert!(status.contains(", cluster version 9):") && status.contains(upgrade_notice), "{status}");
@@ -152,7 +152,7 @@ fn advice_after_quorum_loss_preserves_last_replica() {
     let leader =
         report(&cluster.nodes[survivor]).leader().expect("two nodes form a quorum").view.name.clone();
     let rejected =
-        run_failing(&cluster.nodes[survivor], &["cluster", "remove", &leader, "--http", &survivor_http]);
+        run_failing(&cluster.nodes[survivor], &["cluster", "remove", &leader, "--url", &survivor_http]);
     assert!(
         rejected.contains("without a quorum") && !rejected.contains("transferred leadership"),
         "{rejected}"

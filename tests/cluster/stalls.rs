@@ -13,7 +13,7 @@ fn wait_for_problem(node: &Server, problem: &str) {
     let health = wait::until(health).expect("health reports the problem");
     assert_eq!((health.status, health.json()["deciding"].as_bool()), (503, Some(false)));
 
-    let status = node.command(&["status", "--http", &node.http.to_string()]).output().unwrap();
+    let status = node.command(&["status", "--url", &node.http.to_string()]).output().unwrap();
     assert!(
         !status.status.success() && String::from_utf8_lossy(&status.stdout).contains(problem),
         "{status:?}"
@@ -75,12 +75,12 @@ fn status_reports_only_the_named_node() {
     let http = named.http.to_string();
     let volt = named.volt.to_string();
     let other_volt = other.volt.to_string();
-    for option in [["--http", http.as_str()], ["--server", volt.as_str()]] {
+    for option in [["--url", http.as_str()], ["--volt-address", volt.as_str()]] {
         let output = named.command(&["status"]).args(option).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.starts_with(&format!("{http}  ok")) && text.contains("CARDS"), "{output:?}");
     }
 
-    let mixed = named.command(&["status", "--http", &http, "--server", &other_volt]).output().unwrap();
+    let mixed = named.command(&["status", "--url", &http, "--volt-address", &other_volt]).output().unwrap();
     assert!(!mixed.status.success() && String::from_utf8_lossy(&mixed.stderr).contains("different nodes"));
 }

@@ -35,8 +35,8 @@ fn commands_reach_only_the_named_node() {
     for (variable, options) in [
         (list.as_str(), &[][..]),
         (&other_url, &["--url", &url]),
-        (&other_url, &["-s", &volt]),
-        ("not a URL", &["--server", &volt]),
+        (&other_url, &["--volt-address", &volt]),
+        ("not a URL", &["--volt-address", &volt]),
         (&url, &["--volt-address", &port]),
     ] {
         for words in [&["schema", "show"][..], &["status"]] {

@@ -31,7 +31,7 @@ fn default_database_has_no_metro_even_after_restore() {
     let create = "CREATE TABLE cards (id BIGINT NOT NULL PRIMARY KEY)";
     assert!(server.connect().call("@AdHoc", &[create.into()]).unwrap().is_success());
     for arguments in [&["simulate", "riders"][..], &["replay", "tfl", "taps.csv"]] {
-        let failed = outcome(server.command(arguments).args(["--server", &server.volt.to_string()]));
+        let failed = outcome(server.command(arguments).args(["--volt-address", &server.volt.to_string()]));
         assert!(failed.code == 1 && failed.err.contains("init --example metro"), "{failed:?}");
     }
 
@@ -39,7 +39,7 @@ fn default_database_has_no_metro_even_after_restore() {
     server.restart();
     assert!(!has_metro(&server));
 
-    programs::run(&mut server.command(&["backup", "copies", "--http", &server.http.to_string()]));
+    programs::run(&mut server.command(&["backup", "copies", "--url", &server.http.to_string()]));
     server.kill();
     fs::remove_dir_all(&data).unwrap();
     programs::run(server.command(&["restore", "copies", "--data-dir"]).arg(&data));
@@ -81,7 +81,7 @@ fn offline_checks_include_the_metro_only_on_request() {
 #[test]
 fn kafka_login_error_names_missing_feature() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = ["simulate", "trains", "--server", "127.0.0.1:1", "--kafka", "127.0.0.1:1"];
+    let arguments = ["simulate", "trains", "--volt-address", "127.0.0.1:1", "--kafka", "127.0.0.1:1"];
     let failed = outcome(command(directory.path(), &arguments).env("TOLLGATE_USER", "ann"));
     assert_eq!(failed.err.contains("--features kafka-tls"), !cfg!(feature = "kafka-tls"), "{failed:?}");
 }

@@ -59,7 +59,7 @@ fn second_run_reuses_data_directory() {
 /// Runs the first steps of docs/guides/rule-lifecycle.md.
 fn change_a_rule(directory: &Path, server: SocketAddr) {
     let rules = |arguments: &str| {
-        let line = format!("rules {arguments} --json --http {server}");
+        let line = format!("rules {arguments} --json --url {server}");
         run(directory, &line.split(' ').collect::<Vec<_>>()).json()
     };
 

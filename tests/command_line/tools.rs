@@ -88,18 +88,18 @@ fn commands_without_server() {
         &["load", "STATIONS", "conf/tollgate.toml"],
         &["simulate", "trains"],
     ] {
-        let outcome = run(directory, &[arguments, &["--server", "127.0.0.1:1"]].concat());
+        let outcome = run(directory, &[arguments, &["--volt-address", "127.0.0.1:1"]].concat());
         assert_eq!(outcome.code, 1, "{outcome:?}");
         assert!(outcome.err.contains("no server is listening on 127.0.0.1:1"), "{outcome:?}");
         assert!(outcome.err.contains("tollgate serve"), "{outcome:?}");
     }
-    let outcome = run(directory, &["stream", "tail", "fraud", "--http", "127.0.0.1:1"]);
+    let outcome = run(directory, &["stream", "tail", "fraud", "--url", "127.0.0.1:1"]);
     assert!(
         outcome.code == 1 && outcome.err.contains("or specify another address with --url"),
         "{outcome:?}"
     );
 
-    let outcome = run(directory, &["backup", "copies", "--http", "127.0.0.1:1"]);
+    let outcome = run(directory, &["backup", "copies", "--url", "127.0.0.1:1"]);
     assert!(
         outcome.code == 1 && outcome.err.contains("no server is listening on 127.0.0.1:1"),
         "{outcome:?}"
@@ -133,7 +133,7 @@ fn status_of_recovering_server() {
     });
 
     let directory = tempfile::tempdir().unwrap();
-    let status = run(directory.path(), &["status", "--http", &http, "--server", "127.0.0.1:1"]);
+    let status = run(directory.path(), &["status", "--url", &http, "--volt-address", "127.0.0.1:1"]);
     let details = "version 1.2, up 3 s, applied_bytes 7, total_bytes 9";
     assert_eq!(status.out, format!("{http}  recovering: not accepting calls yet, {details}\n"));
     assert_eq!((status.code, status.err.as_str()), (1, ""));
@@ -153,10 +153,10 @@ impl Fixture {
         let http = self.server.http.to_string();
         let mut all = arguments.to_vec();
         if arguments[0] != "stream" {
-            all.extend(["--server", &volt]);
+            all.extend(["--volt-address", &volt]);
         }
         if let ["status" | "stream", ..] = arguments {
-            all.extend(["--http", &http]);
+            all.extend(["--url", &http]);
         }
 
         run(self.directory.path(), &all)
@@ -394,7 +394,7 @@ fn status(fixture: &Fixture) {
 
 fn backup(fixture: &Fixture) {
     let http = fixture.server.http.to_string();
-    let backup = || run(fixture.directory.path(), &["backup", "copies", "--http", &http, "--keep", "7d"]);
+    let backup = || run(fixture.directory.path(), &["backup", "copies", "--url", &http, "--keep", "7d"]);
     let first = backup();
     assert!(first.code == 0 && first.out.starts_with("backup taken at "), "{first:?}");
 
@@ -423,7 +423,7 @@ fn backup(fixture: &Fixture) {
     assert!(inside.code == 1 && inside.err.contains("is inside the backup directory"), "{inside:?}");
 
     let inside = fixture.server.data_directory().join("copies");
-    let inside = run(fixture.directory.path(), &["backup", inside.to_str().unwrap(), "--http", &http]);
+    let inside = run(fixture.directory.path(), &["backup", inside.to_str().unwrap(), "--url", &http]);
     assert!(inside.code == 1 && inside.err.contains("is inside the data directory"), "{inside:?}");
 
     let long_ago = run(fixture.directory.path(), &["restore", "copies", "--until", "9d ago"]);

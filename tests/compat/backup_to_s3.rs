@@ -166,7 +166,7 @@ fn kill_command_at_each_step(store: &Store) {
     let mut cards = Cards::default();
     let http = server.http.to_string();
     let location = "s3://copies/by hand";
-    let backup = || store.command(&server, &["backup", "--to", location, "--http", &http]);
+    let backup = || store.command(&server, &["backup", "--to", location, "--url", &http]);
     let (first_us, _) = cards.add(&server);
     programs::run(&mut backup());
 
@@ -292,7 +292,7 @@ fn recover_from_outage_and_bad_credentials(store: &Store) {
 
     let other = Server::with(&store.settings("away", "1h"));
     wait_for_error(&other, "s3://copies/away contains backups of another database");
-    let manual_backup = ["backup", "s3://copies/away", "--http", &server.http.to_string()];
+    let manual_backup = ["backup", "s3://copies/away", "--url", &server.http.to_string()];
     assert!(
         run_failing(&mut store.command(&server, &manual_backup))
             .contains("is used for a node's continuous backup")

@@ -191,7 +191,7 @@ const checks = {
   },
 
   async "a failed verdict is reported and its case stays open"() {
-    const { page, close } = await openAs("ann", "cases/?by=money", { now: Date.now() + 5 * 3_600_000 });
+    const { page, close } = await openAs("ann", "cases", { now: Date.now() + 5 * 3_600_000 });
     await waitForText(page, /^4 open cases, oldest waiting 5 hours/);
     assert.equal(await linkOf(page, /overdue$/).count(), 4);
     await page.route("**/cases/verdicts", (route) => route.fulfill(BUSY));
@@ -239,7 +239,7 @@ const checks = {
     // Event IDs are unique within a partition, so try several customers to reach both partitions.
     for (const name of "abcdef") await hold(`twin-${name}`, 900, { spend_id: "shared" }).catch(() => {});
     const [oldest, other] = (await server.get("/api/v1/cases?decision=shared&sort=age")).cases;
-    const { page, close } = await openAs("zoe", "cases/?id=shared");
+    const { page, close } = await openAs("zoe", "cases?decision=shared");
     for (const { id, customer } of [oldest, other]) {
       if (id === other.id) await linkOf(regionOf(page, "Queue"), new RegExp(`^${customer}`)).click();
       await regionOf(page, "Decision shared").getByText(`phone-of-${customer}`).first().waitFor();

@@ -29,8 +29,10 @@ fn procedure_is_callable_through_every_interface() {
     let address = server.volt.to_string();
     let script = server.data_directory().with_file_name("script.sql");
     std::fs::write(&script, format!("{TABLES}{DEPOSIT}")).unwrap();
-    let shell =
-        server.command(&["sql", "--server", &address]).stdin(std::fs::File::open(script).unwrap()).output();
+    let shell = server
+        .command(&["sql", "--volt-address", &address])
+        .stdin(std::fs::File::open(script).unwrap())
+        .output();
     assert!(shell.unwrap().status.success());
 
     let call = |parameters: Json| {
@@ -51,7 +53,7 @@ fn procedure_is_callable_through_every_interface() {
     assert_eq!(aborted.status, Status::UserAbort);
     let text = "overdrawn by 2 (SQLSTATE TG001 in procedure deposit, line 5; hint: pay in)";
     assert!(aborted.status_text.ends_with(text), "{aborted:?}");
-    let output = server.command(&["call", "deposit", "1", "--server", &address]).output().unwrap();
+    let output = server.command(&["call", "deposit", "1", "--volt-address", &address]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "NOTICE: total; 10\n");
     let reply = PostgresClient::connect(server.postgres).query("CALL deposit(1, -11, NULL)");
     assert!(reply.contains("TG001") && reply.contains("overdrawn by 1"), "{reply}");
@@ -82,7 +84,11 @@ fn string_arguments_have_the_same_value_on_every_interface() {
     client.query(&format!("CALL note('{}')", texts.join("', '")));
     server.post("/api/v1/procedures/note", &json!({ "parameters": texts })).json();
     server.connect().call("note", &texts.map(Value::from)).unwrap();
-    server.command(&["call", "--server", &server.volt.to_string(), "note"]).args(texts).output().unwrap();
+    server
+        .command(&["call", "--volt-address", &server.volt.to_string(), "note"])
+        .args(texts)
+        .output()
+        .unwrap();
     for (topic, record) in [("as_csv", texts.join(",")), ("as_json", json!(texts).to_string())] {
         KafkaClient::connect(&server).produce(topic, 0, batch(&[record], Compression::None, None).into());
     }

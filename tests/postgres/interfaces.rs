@@ -69,7 +69,7 @@ fn in_shell(server: &Server, sql: &str) -> Result<String, String> {
 }
 
 fn run_shell(server: &Server, arguments: &[&str]) -> std::process::Output {
-    server.command(&["sql", "--server", &server.volt.to_string()]).args(arguments).output().unwrap()
+    server.command(&["sql", "--volt-address", &server.volt.to_string()]).args(arguments).output().unwrap()
 }
 
 #[test]

@@ -35,6 +35,8 @@ fn calls_in_the_project_template_succeed() {
 
     for call in calls {
         let arguments = call.split_whitespace().take_while(|word| *word != "#");
-        programs::run(server.command(&["call"]).args(arguments).args(["--server", &server.volt.to_string()]));
+        programs::run(
+            server.command(&["call"]).args(arguments).args(["--volt-address", &server.volt.to_string()]),
+        );
     }
 }

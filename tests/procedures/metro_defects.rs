@@ -41,7 +41,7 @@ fn defect_08_trains_turn_at_the_terminus() {
 
     let mut simulate = Command::new(env!("CARGO_BIN_EXE_tollgate"));
     simulate.args(["simulate", "trains", "--rate", "50", "--seconds", "120"]);
-    simulate.args(["--server", &server.volt.to_string()]);
+    simulate.args(["--volt-address", &server.volt.to_string()]);
     let simulator = simulate.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let turned = wait::until_true(|| has_turned(&stations_by_train(&server)));
     programs::signal(simulator.id(), libc::SIGTERM);

@@ -34,7 +34,7 @@ fn repeated_import_stores_each_row_once_and_decides_nothing() {
     let run = |arguments: &str, succeeds: bool| {
         let mut command = server.command(&["rules"]);
         command.args(arguments.split(' ')).current_dir(&directory);
-        let output = command.args(["--json", "--http", &server.http.to_string()]).output().unwrap();
+        let output = command.args(["--json", "--url", &server.http.to_string()]).output().unwrap();
         assert_eq!(output.status.success(), succeeds, "{output:?}");
         serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap_or_default()
     };

@@ -89,7 +89,7 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
 
     let mut by_sums =
         server.command(&["rules", "label", "wallet.spends", "--id-column", "sum", "--as", "Fraud"]);
-    let by_sums = by_sums.arg(analyst.0.path().join("bank.csv")).args(["--http", &server.http.to_string()]);
+    let by_sums = by_sums.arg(analyst.0.path().join("bank.csv")).args(["--url", &server.http.to_string()]);
     let output = by_sums.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && errors.contains("no ID in the file matches"), "{errors}");
@@ -283,7 +283,7 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let copy = files::copy_pack("bank", directory.path());
     let deploy = |author| {
-        let arguments = ["rules", "deploy", "--author", author, "--http", &node.http.to_string()];
+        let arguments = ["rules", "deploy", "--author", author, "--url", &node.http.to_string()];
         node.command(&arguments).arg(&copy).output().unwrap()
     };
     deploy("ann");

@@ -41,7 +41,7 @@ impl Checkout {
     fn run(&self, server: &Server, arguments: &str, succeeds: bool) -> String {
         let mut command = server.command(&["rules"]);
         command.args(arguments.split(' ')).arg(self.path("")).env("USER", self.author);
-        let output = command.args(["--http", &server.http.to_string()]).output().unwrap();
+        let output = command.args(["--url", &server.http.to_string()]).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.success(), succeeds, "{text}");
         text

@@ -20,7 +20,7 @@ fn is_blocked(server: &Server, account: &str) -> bool {
 /// Runs `tollgate rules` in `directory`, and returns all of its output.
 fn rules(server: &Server, directory: &TempDir, arguments: &str) -> String {
     let mut command = server.command(&["rules"]);
-    command.args(arguments.split(' ')).args(["--http", &server.http.to_string()]);
+    command.args(arguments.split(' ')).args(["--url", &server.http.to_string()]);
     let output = command.current_dir(directory.path()).output().unwrap();
 
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -35,7 +35,7 @@ fn deployment_adds_a_column_and_every_row_is_exported_once() {
     let extended = SCHEMA.replace("(id INTEGER NOT NULL);", "(id INTEGER NOT NULL, country VARCHAR(2));");
     for (id, schema) in [SCHEMA, &extended, SCHEMA].iter().enumerate() {
         fs::write(pack.join("schema.sql"), schema).unwrap();
-        programs::run(server.command(&["rules", "deploy", "--http", &server.http.to_string()]).arg(&pack));
+        programs::run(server.command(&["rules", "deploy", "--url", &server.http.to_string()]).arg(&pack));
         server.post_ok("/pay", &json!({ "id": id, "country": "AT" }));
     }
     assert!(stream::rows(&server, "decided").iter().all(|row| row.len() == 2));

@@ -87,7 +87,7 @@ fn server_and_file_suggest_the_same_rules_for_missed_fraud() {
     assert!(warnings.contains("too little data") && workspace.accuracy()[1] < 0.2, "{warnings}");
 
     let server = Server::start();
-    let http = format!("--http {}", server.http);
+    let http = format!("--url {}", server.http);
     workspace.rules(&format!("deploy shop {http}"));
     workspace.rules(&format!("import shop.events pays.csv {http}"));
 

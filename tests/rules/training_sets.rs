@@ -160,7 +160,7 @@ fn offline_and_server_exports_equal_live_features() {
         let workspace = Workspace::new(SCHEMA, effects, features);
         let server =
             Server::with(&Settings { packs: vec![workspace.0.path().join("shop")], ..Settings::default() });
-        let online = format!("--http {}", server.http);
+        let online = format!("--url {}", server.http);
         let offline = "--events e.csv --label-time known";
 
         workspace.rules(&format!("export shop --output t.parquet {online}"), 1, "nothing to evaluate for");
@@ -325,7 +325,7 @@ fn truncated_download_keeps_the_previous_file() {
     for response in ["Transfer-Encoding: chunked\r\n\r\n4\r\nPAR1\r\n", "Content-Length: 4\r\n\r\nPAR1"] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let arguments =
-            format!("export deployed --output t.parquet --http {}", listener.local_addr().unwrap());
+            format!("export deployed --output t.parquet --url {}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept()?;
             stream.read_exact(&mut [0])?;

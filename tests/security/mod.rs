@@ -75,7 +75,7 @@ fn fetch(client: &mut KafkaClient, topic: &str) -> PartitionData {
 /// Runs a CLI command against a server, with `input` on standard input.
 fn command(server: &Server, arguments: &[&str], input: &str) -> Output {
     let mut command = server.command(arguments);
-    command.args(["--http", &server.http.to_string()]);
+    command.args(["--url", &server.http.to_string()]);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
 

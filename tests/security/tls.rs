@@ -46,7 +46,7 @@ fn cli_transfers_large_data_over_tls() {
     fs::write(&file, rows).unwrap();
 
     let run = |arguments: &[&str]| {
-        programs::run(server.command(arguments).args(["--server", &server.volt.to_string()]))
+        programs::run(server.command(arguments).args(["--volt-address", &server.volt.to_string()]))
     };
     run(&["load", "CARDS", file.to_str().unwrap()]);
     assert_eq!(run(&["sql", "SELECT name FROM cards"]).matches("a name of card").count(), 20_000);

@@ -89,7 +89,7 @@ fn views_that_compare_floats_count_the_same_on_every_interface() {
     check_and_drop("HTTP");
 
     let output =
-        server.command(&["sql", "--server", &server.volt.to_string(), FLOAT_VIEWS]).output().unwrap();
+        server.command(&["sql", "--volt-address", &server.volt.to_string(), FLOAT_VIEWS]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     check_and_drop("shell");
 }

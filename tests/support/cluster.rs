@@ -104,14 +104,14 @@ pub(crate) fn report(node: &Server) -> ClusterReport {
 
 /// Runs a CLI command against the node's HTTP port and returns its standard output.
 pub(crate) fn run_cli(node: &Server, arguments: &[&str]) -> String {
-    programs::run(node.command(arguments).args(["--http", &node.http.to_string()]))
+    programs::run(node.command(arguments).args(["--url", &node.http.to_string()]))
 }
 
 /// Transfers leadership to the node `name` through `node`, and returns the command's output. Retries on
 /// transient errors, such as a successor that briefly lags on a busy machine.
 pub(crate) fn transfer(node: &Server, name: &str) -> String {
     let printed = wait::until(|| {
-        let mut command = node.command(&["cluster", "transfer", name, "--http", &node.http.to_string()]);
+        let mut command = node.command(&["cluster", "transfer", name, "--url", &node.http.to_string()]);
         let output = command.stdin(Stdio::null()).output().expect("cannot run tollgate");
         let rejection = String::from_utf8_lossy(&output.stderr);
         let is_transient = ["no eligible successor", "try again", "is recovering"]

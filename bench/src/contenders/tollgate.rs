@@ -151,7 +151,7 @@ impl Tollgate {
     /// Drains the node as the Helm chart's `preStop` hook does. `wait` is the delay after the handover.
     pub(crate) fn drain(&self, wait: &str) -> anyhow::Result<()> {
         let mut command = Command::new(&self.binary);
-        command.args(["cluster", "drain", "--wait", wait, "--http"]).arg(self.http.to_string());
+        command.args(["cluster", "drain", "--wait", wait, "--url"]).arg(self.http.to_string());
         super::process::run(&mut command).map(drop)
     }
 
@@ -242,7 +242,7 @@ impl Tollgate {
         let mut command = Command::new(&self.binary);
         command.arg("rules").args(args).arg(target.as_ref()).args([
             "--json",
-            "--http",
+            "--url",
             &self.http.to_string(),
         ]);
 

@@ -23,7 +23,7 @@ pub struct NodeUrl {
     // and would echo a password in an invalid URL.
     /// URL of the node's HTTP port, or a comma-separated list for a cluster [default: `$TOLLGATE_URL`, or
     /// `http://127.0.0.1:8080`]
-    #[arg(long, alias = "http", value_name = "URL")]
+    #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[arg(skip)]
     selected: OnceLock<ServerAddress>,
@@ -118,7 +118,7 @@ pub struct VoltPort {
     #[command(flatten)]
     pub url: NodeUrl,
     /// Address of the node's VoltDB port, if it is forwarded [default: discovered through the URL]
-    #[arg(long, alias = "server", short_alias = 's', value_name = "[HOST:]PORT")]
+    #[arg(long, value_name = "[HOST:]PORT")]
     volt_address: Option<PortAddress>,
     #[arg(skip)]
     verified: OnceLock<ServerAddress>,

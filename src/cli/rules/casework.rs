@@ -129,7 +129,7 @@ pub(super) enum Ledger {
         api: Api,
     },
     /// Reject an appeal and keep the entries
-    #[command(name = "reject-appeal", alias = "uphold")]
+    #[command(name = "reject-appeal")]
     Uphold(Dispute),
     /// Revoke a penalty, reward or tag
     Revoke(Dispute),

@@ -32,7 +32,7 @@ pub(super) enum Upload {
     /// Label past events from a CSV file, such as a bank's chargeback report
     Label(Label),
     /// Add entries to a blocklist or allowlist, or remove them
-    #[command(name = "edit-list", alias = "list")]
+    #[command(name = "edit-list")]
     List(List),
 }
 
@@ -47,10 +47,10 @@ pub(super) struct Label {
     #[arg(long = "as", value_name = "LABEL", group = "source")]
     label: Option<String>,
     /// Name of the CSV column that contains the event IDs; the file must have a header
-    #[arg(long = "id-column", alias = "ids", value_name = "NAME", requires = "source")]
+    #[arg(long = "id-column", value_name = "NAME", requires = "source")]
     ids: Option<String>,
     /// Name of the CSV column that contains the labels
-    #[arg(long = "label-column", alias = "labels", value_name = "NAME", group = "source", requires = "ids")]
+    #[arg(long = "label-column", value_name = "NAME", group = "source", requires = "ids")]
     labels: Option<String>,
     /// Name of the CSV column that contains the time at which each label became known
     #[arg(long, value_name = "NAME", requires = "ids", conflicts_with = "label_delay")]
@@ -77,7 +77,7 @@ pub(super) struct List {
     #[arg(long, value_parser = options::path(), conflicts_with = "entries")]
     file: Option<PathBuf>,
     /// Name of the CSV column that contains the entries; the file must have a header
-    #[arg(long = "entry-column", alias = "heading", value_name = "NAME")]
+    #[arg(long = "entry-column", value_name = "NAME")]
     #[arg(requires = "file", conflicts_with = "entries")]
     heading: Option<String>,
     /// Lifetime of the entries, such as 7d [default: no expiry]

@@ -12,7 +12,7 @@ fn loads_third_party_parquet_files() {
     programs::run(pyarrow.arg("write").arg(directory.path()));
 
     let load = |name: &str, code| {
-        let mut command = server.command(&["load", "things", "--server", &server.volt.to_string()]);
+        let mut command = server.command(&["load", "things", "--volt-address", &server.volt.to_string()]);
         let output = command.arg(directory.path().join(name)).output().unwrap();
         assert_eq!(output.status.code(), Some(code));
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()

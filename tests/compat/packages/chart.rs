@@ -183,7 +183,7 @@ impl Pod {
     }
 
     fn sql(&self, statement: &str) -> String {
-        self.exec(["tollgate", "sql", statement, "--server", &self.server.volt.to_string()])
+        self.exec(["tollgate", "sql", statement, "--volt-address", &self.server.volt.to_string()])
     }
 
     /// Runs the readiness probe. Like the kubelet, it sends no credentials and skips certificate checks.

@@ -69,7 +69,7 @@ pub(super) struct Scaffold {
     #[arg(long)]
     minor_units: bool,
     /// Column with the label, or `none`
-    #[arg(long, value_name = "COLUMN", alias = "label-column")]
+    #[arg(long, value_name = "COLUMN")]
     label: Option<String>,
     /// Label that means fraud (repeatable)
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]

@@ -41,7 +41,7 @@ export default function Cases({ path: [part] }) {
   const [params] = useParams();
   useVerdicts(({ text, tone }) => toast(text, { tone }));
   const declared = useQuery(loadDeclarations, []);
-  const isResolved = params.queue && !params.decision && !params.id && !params.by && part !== "decided";
+  const isResolved = params.queue && !params.decision;
   const page = (content) => html`<${Frame} current=${part === "appeals" ? part : "open"}>${content}<//>`;
   if (part === "appeals") return page(html`<${Appeals} />`);
   if (!declared.data) return page(html`<${Async} query=${declared}>${() => null}<//>`);
@@ -66,13 +66,12 @@ export default function Cases({ path: [part] }) {
 
 /** Redirects a link that names no queue, or that names a decision, to the full URL. */
 function Resolve({ part, params }) {
-  const target = useQuery(() => resolve(part === "decided" ? "results" : part, params), [part, params]);
+  const target = useQuery(() => resolve(part, params), [part, params]);
   useEffect(() => void (target.data && navigate(target.data, { replace: true })), [target.data]);
   return html`<${Async} query=${target}>${() => null}<//>`;
 }
 
-/** `id` and `by` are parameters of the former Review page. */
-async function resolve(part, { id, by, decision = id, ...params }) {
+async function resolve(part, { decision, ...params }) {
   const urlOf = (item) =>
     consoleUrl(["cases", item.id], { ...params, queue: item.queue, status: item.closed_at && "closed" });
   const first = (filter) => get(apiPath("cases"), { queue: params.queue, sort: "age", limit: 1, ...filter });
