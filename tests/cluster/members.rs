@@ -135,7 +135,7 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     cluster.nodes[2].restart();
     cluster.leader();
     cluster.nodes[0].volt_sql(DDL);
-    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 14):"));
+    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 15):"));
 }
 
 #[test]
