@@ -258,7 +258,9 @@ impl Runner {
         }
         writer.finish();
 
-        let identity = format!("task {} {due_us}", self.task.name);
+        // A key identifies one call, and a run makes one call in each partition.
+        let partition = destination.map(|partition| format!(" {partition}")).unwrap_or_default();
+        let identity = format!("task {} {due_us}{partition}", self.task.name);
         let identity = self.is_persistent().then_some(identity.as_bytes());
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = SingleCall { procedure, parameters, destination, identity };
