@@ -23,6 +23,7 @@ pub mod json;
 pub mod loaders;
 pub mod parameter;
 pub mod partitions;
+mod placement;
 pub mod plpgsql;
 pub mod procedure;
 pub mod results;

@@ -130,12 +130,20 @@ impl Procedure {
     }
 
     /// Creates a single-partition procedure. `names` lists the parameter names in order. The first parameter
-    /// is the partitioning key unless you call [`Procedure::partitioned_by`].
+    /// is the partitioning key unless you call [`Procedure::partitioned_by`]. A call fails if it looks up a
+    /// key of another partition.
     pub fn single<Args, F, const N: usize>(name: &str, names: [&str; N], code: F) -> Procedure
     where
         F: Handler<Args, N>,
     {
-        let code = Code::Single(code.into_code(name.to_string(), names.map(str::to_string)));
+        let code = code.into_code(name.to_string(), names.map(str::to_string));
+        let code = Code::Single(Box::new(move |tx, bytes, results| {
+            tx.held_stores()[0].require_local_keys(true);
+            let outcome = code(tx, bytes, results);
+            tx.held_stores()[0].require_local_keys(false);
+            outcome
+        }));
+
         Procedure::new(name, F::parameters(names), Kind::Single { parameter: 0 }, code)
             .returning(F::RESULT_COLUMNS.iter().copied())
     }
@@ -145,7 +153,9 @@ impl Procedure {
     where
         F: Handler<Args, N>,
     {
-        Procedure { kind: Kind::Directed, ..Procedure::single(name, names, code) }
+        let code = Code::Single(code.into_code(name.to_string(), names.map(str::to_string)));
+        Procedure::new(name, F::parameters(names), Kind::Directed, code)
+            .returning(F::RESULT_COLUMNS.iter().copied())
     }
 
     /// Creates a multi-partition procedure.

@@ -1,20 +1,22 @@
 //! SQL stored procedures, declared with `CREATE PROCEDURE … AS`.
 //!
-//! Statements are planned once per catalog. Each returns one table: its rows or `modified_tuples`.
+//! Statements are planned once per catalog. Each returns one table: its rows or `modified_tuples`. As in
+//! PL/pgSQL, `PARTITION ON` affects only locking.
 
 use crate::{
     abort::Abort,
     callee::Resolver,
     interrupt::Checkpoint,
     parameter::{Parameter, ParameterError, ValueError, is_null, value_of},
-    plpgsql,
-    procedure::{Code, Kind, Procedure},
+    placement, plpgsql,
+    procedure::{Code, Kind, Procedure, is_key_type},
     results::Results,
-    transaction::{MultiTx, Tx},
+    transaction::{AnyTx, MultiTx, Tx},
 };
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 use tollgate_schema::{
-    catalog::{Catalog, ProcedureDecl},
+    catalog::{Catalog, ProcedureDecl, TableId},
     codec::{ParamReader, RawParam, TableHeader, TableWriter},
     mask::PersonalReads,
     ring::Ring,
@@ -22,9 +24,12 @@ use tollgate_schema::{
 };
 use tollgate_sql::{
     ChangeSize, Column, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Script, SqlType,
-    Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
+    Statement, Usage, cast, describe_view,
+    embedded::{Expression, Prepared, Variables},
+    limits::ARRAY_BYTES_MAX,
+    plan,
 };
-use tollgate_storage::{Store, typed::Access};
+use tollgate_storage::typed::Access;
 
 pub use tollgate_sql::{SqlError, constraints};
 
@@ -165,60 +170,87 @@ fn compile_sql(
     }
 
     let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
-    let mut writes = false;
-    let mut is_replicated = true;
+    let types = Vec::from_iter(plans.parameters.iter().map(|parameter| parameter.sql_type));
+    let prepare = |statement| Prepared::with_parameters(statement, &types, catalog);
+    let statements = Vec::from_iter(plans.statements.into_iter().map(prepare));
+    let kind = kind(declaration, &statements, catalog)?;
+    let key_positions = BTreeSet::from_iter(keys(&statements).flatten().filter_map(Expression::as_variable));
+    let read_only = written_tables(&statements).next().is_none();
+
     let mut personal_reads = PersonalReads::default();
-    for statement in &plans.statements {
-        personal_reads.merge(statement.personal_reads(catalog));
-        match statement {
-            Statement::Query(query) => {
-                is_replicated &= query.tables().into_iter().all(|table| catalog.is_replicated(table))
-            }
-            Statement::Write(write)
-                if catalog.is_replicated(write.table())
-                    && (declaration.partition.is_some() || declaration.directed) =>
-            {
-                let table = &catalog.table(write.table()).name;
-                return Err(invalid(format!(
-                    "{table} is replicated: only multi-partition procedures can write to it"
-                )));
-            }
-            Statement::Write(_) => writes = true,
-        }
+    for prepared in &statements {
+        personal_reads.merge(prepared.statement.personal_reads(catalog));
     }
 
-    let kind = match &declaration.partition {
-        Some(clause) => Kind::Single { parameter: clause.parameter },
-        None if declaration.directed => Kind::Directed,
-        None if is_replicated && !writes => Kind::Anywhere,
-        None => Kind::Multi,
-    };
-
     let parameters = declare_parameters(&plans.parameters);
-    let mut tables: Vec<_> = plans.statements.iter().map(result_columns).collect();
+    let mut tables: Vec<_> = statements.iter().map(|prepared| result_columns(&prepared.statement)).collect();
     let headers = tables
         .iter()
         .map(|table| TableHeader::new(table.iter().map(|(name, column_type)| (name.as_str(), *column_type))));
     let body = Body {
         name: declaration.name.clone(),
-        parameters: parameters
-            .iter()
-            .cloned()
-            .zip(plans.parameters.iter().map(|parameter| parameter.sql_type))
-            .collect(),
-        statements: headers.zip(plans.statements).collect(),
+        kind,
+        computes_keys: kind == Kind::Directed || kind == Kind::Multi && declaration.partition.is_some(),
+        parameters: parameters.iter().cloned().zip(types).collect(),
+        statements: headers.zip(statements).collect(),
     };
 
-    let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
+    let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code());
     procedure.result_types =
         tables.iter().map(|table| table.iter().map(|(_, column_type)| *column_type).collect()).collect();
     procedure.result_columns = tables.pop().unwrap_or_default();
     procedure.token_parameters = (0..plans.parameters.len())
         .filter(|position| plans.parameters[*position].token_role.is_token())
         .collect();
-    procedure.read_only = !writes;
+    procedure.read_only = read_only;
     procedure.personal_reads = Some(personal_reads);
-    Ok(procedure)
+
+    let (Some(clause), Kind::Multi) = (&declaration.partition, kind) else { return Ok(procedure) };
+
+    // Locking the partitions of all key parameters at once saves a restart for each.
+    let is_key = |position: &usize| is_key_type(procedure.parameters[*position].column_type);
+    let positions = Vec::from_iter(key_positions.into_iter().chain([clause.parameter]).filter(is_key));
+    Ok(procedure.with_key_positions(&positions))
+}
+
+/// Determines where a procedure runs.
+fn kind(declaration: &ProcedureDecl, statements: &[Prepared], catalog: &Catalog) -> Result<Kind, SqlError> {
+    let replicated_target = written_tables(statements).find(|table| catalog.is_replicated(*table));
+    if declaration.directed {
+        let Some(table) = replicated_target else { return Ok(Kind::Directed) };
+        let table = &catalog.table(table).name;
+        return Err(SqlError::syntax(format!(
+            "{table} is replicated: only multi-partition procedures can write to it"
+        )));
+    }
+
+    let Some(clause) = &declaration.partition else {
+        let is_keyless_read =
+            keys(statements).next().is_none() && written_tables(statements).next().is_none();
+        return Ok(if is_keyless_read { Kind::Anywhere } else { Kind::Multi });
+    };
+    if keys(statements).all(|key| key.and_then(Expression::as_variable) == Some(clause.parameter)) {
+        return Ok(Kind::Single { parameter: clause.parameter });
+    }
+
+    // A parameter that selects nothing but a partition is VoltDB's idiom for running in each one in turn.
+    // Covering all partitions would repeat the work, and covering one would mislead an ordinary caller.
+    let is_per_partition = !statements.iter().any(|prepared| prepared.filters_by(clause.parameter))
+        && keys(statements).all(|key| key.is_none())
+        && replicated_target.is_none();
+    Ok(if is_per_partition { Kind::Directed } else { Kind::Multi })
+}
+
+/// Returns the partition keys of all statements. See [`Prepared::keys`].
+fn keys(statements: &[Prepared]) -> impl Iterator<Item = Option<&Expression>> {
+    statements.iter().flat_map(|prepared| &prepared.keys).map(Option::as_ref)
+}
+
+fn written_tables(statements: &[Prepared]) -> impl Iterator<Item = TableId> {
+    statements.iter().filter_map(|prepared| match &prepared.statement {
+        Statement::Query(_) => None,
+        Statement::Write(write) => Some(write.table()),
+    })
 }
 
 /// Names each parameter after the column that it is compared with or assigned to. If there is no such column
@@ -247,9 +279,12 @@ fn result_columns(statement: &Statement) -> Vec<(String, Type)> {
 
 struct Body {
     name: String,
+    kind: Kind,
+    /// Whether a statement can have a key outside the partitions that the call starts with.
+    computes_keys: bool,
     parameters: Vec<(Parameter, SqlType)>,
     /// The statements, each with the header of its result table.
-    statements: Vec<(TableHeader, Statement)>,
+    statements: Vec<(TableHeader, Prepared)>,
 }
 
 /// The per-call context of the statements.
@@ -303,22 +338,25 @@ impl<'a> CallContext<'a> {
 }
 
 impl Body {
-    fn into_code(self, kind: Kind) -> Code {
-        if kind == Kind::Multi {
+    fn into_code(self) -> Code {
+        if self.kind == Kind::Multi {
             return Code::Multi(Box::new(move |tx, bytes, results| {
-                self.run(CallContext::multi(tx), tx.stores(), bytes, results)
+                if !self.computes_keys {
+                    tx.require_all();
+                }
+                self.run(CallContext::multi(tx), AnyTx::Multi(tx), bytes, results)
             }));
         }
 
         Code::Single(Box::new(move |tx, bytes, results| {
-            self.run(CallContext::single(tx), &mut [tx.store_mut()], bytes, results)
+            self.run(CallContext::single(tx), AnyTx::Single(tx), bytes, results)
         }))
     }
 
     fn run(
         &self,
         call: CallContext<'_>,
-        stores: &mut [&mut Store],
+        mut tx: AnyTx<'_, '_>,
         bytes: &[u8],
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
@@ -329,8 +367,16 @@ impl Body {
         let mut environment = call.environment(&parameters, &mut watch);
         let mut size = ChangeSize::default();
         let mut bytes_left = RESULT_BYTES_MAX;
-        for (header, statement) in &self.statements {
+        for (header, prepared) in &self.statements {
             call.checkpoint.check_canceled();
+            let stores = if self.computes_keys {
+                let variables = &mut Variables::new(parameters.len(), &mut environment);
+                placement::stores_for(&mut tx, self.kind, prepared, variables)?.0
+            } else {
+                tx.held_stores()
+            };
+
+            let statement = &prepared.statement;
             let mut returned = Vec::new();
             let mut outcome = Ok(());
             let count = match statement {

@@ -89,6 +89,30 @@ fn all_partition_call_substitutes_local_key() {
     }
 }
 
+#[test]
+fn all_partition_call_never_repeats_work() {
+    let mut server = Server::start();
+    server.sql("INSERT INTO cards (card_id, name) SELECT n, 'Ann' FROM generate_series(1, 20) n");
+    server.sql(
+        "CREATE PROCEDURE Rename PARTITION ON TABLE cards COLUMN card_id AS
+           UPDATE cards SET name = name || $2;
+         CREATE PROCEDURE RenameOthers PARTITION ON TABLE cards COLUMN card_id AS
+           UPDATE cards SET name = name || '?' WHERE card_id <> ?",
+    );
+
+    let mut connection = raw(&server);
+    for partition in 0..PARTITIONS {
+        let reply = call_partition(&mut connection, "Rename", partition, &[Value::Varchar("a".to_string())]);
+        assert!(reply.is_success(), "{reply:?}");
+
+        let reply = call_partition(&mut connection, "RenameOthers", partition, &[]);
+        assert!(reply.status_text.contains("call it once, or declare it DIRECTED"), "{reply:?}");
+    }
+
+    assert!(!server.call_strings("Rename", &["1", "b"]).is_success());
+    assert_eq!(server.sql("SELECT name, COUNT(*) AS n FROM cards GROUP BY name"), "NAME | N\n  Anna | 20\n");
+}
+
 /// Sends a batch call with one row per (card, name) pair.
 fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnection) -> CallResponse {
     let header = TableHeader::new([

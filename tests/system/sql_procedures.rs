@@ -21,7 +21,7 @@ const DDL: &str = "
     CREATE PROCEDURE SetLimit AS UPSERT INTO limits VALUES (?, ?);
     CREATE PROCEDURE Limits AS SELECT * FROM limits;
     CREATE PROCEDURE Total AS SELECT SUM(cents) AS cents FROM accounts WHERE id IN ?;
-    CREATE PROCEDURE Broken PARTITION ON TABLE accounts COLUMN id AS DELETE FROM limits WHERE most = ?;";
+    CREATE DIRECTED PROCEDURE Broken AS DELETE FROM limits WHERE most = ?;";
 
 fn call(server: &mut Server, procedure: &str, parameters: &[&str]) -> String {
     render(&server.call_strings(procedure, parameters))
@@ -57,8 +57,9 @@ fn sql_procedure_is_atomic_and_returns_result_per_statement() {
     let mut raw = super::RawConnection::open(server.node.as_ref().unwrap().volt_address);
     assert_eq!(render(&raw.call(&super::Invocation::new("Total", 1, &params))), "CENTS\n  155\n");
 
-    let strays = (100..120).map(|id| call(&mut server, "Stray", &[&id.to_string()]));
-    assert!(strays.into_iter().any(|response| response.contains("the row belongs to another partition")));
+    for id in 100..120 {
+        assert_eq!(call(&mut server, "Stray", &[&id.to_string()]), "modified_tuples\n  1\n");
+    }
     assert!(call(&mut server, "Open", &["1", "0", "AT"]).contains("CONSTRAINT VIOLATION"));
     assert!(call(&mut server, "Open", &["30", "much", "AT"]).contains("parameter cents (position 1)"));
     assert!(call(&mut server, "Pay", &["1"]).contains("takes 2 parameters, got 1"));

@@ -65,6 +65,11 @@ fn route(
     policy: Option<&Policy>,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), AdmissionError> {
+    if call.all_partitions && procedure.kind == Kind::Multi {
+        let reason = "an all-partition call would repeat this multi-partition procedure; call it once, or \
+                      declare it DIRECTED";
+        return Err(ParameterError::value("partition", 0, reason).into());
+    }
     if procedure.takes_tokens() || procedure.prepared_parameters.is_some() {
         return prepared(router, procedure, policy, call);
     }

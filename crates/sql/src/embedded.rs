@@ -13,7 +13,10 @@ use crate::{
     write::Action,
 };
 use tollgate_scalar::Array;
-use tollgate_schema::{catalog::Catalog, ring::Ring};
+use tollgate_schema::{
+    catalog::{Catalog, TableKind},
+    ring::Ring,
+};
 use tollgate_storage::Store;
 
 /// A variable that a statement may read, by its name or as the parameter with its position.
@@ -128,18 +131,47 @@ impl Prepared {
         Ok(Prepared::from_statement(statement, variables, catalog))
     }
 
+    /// Wraps a statement whose variables are its numbered parameters, which have the given types.
+    pub fn with_parameters(statement: Statement, types: &[SqlType], catalog: &Catalog) -> Prepared {
+        let variables = types.iter().enumerate().map(|(slot, &sql_type)| Variable {
+            qualifier: None,
+            name: String::new(),
+            sql_type,
+            token_role: TokenRole::Plain,
+            slot,
+        });
+        Prepared::from_statement(statement, variables.collect(), catalog)
+    }
+
     /// Wraps a statement whose parameters are `variables`.
-    pub(crate) fn from_statement(
-        statement: Statement,
-        variables: Vec<Variable>,
-        catalog: &Catalog,
-    ) -> Prepared {
+    fn from_statement(statement: Statement, variables: Vec<Variable>, catalog: &Catalog) -> Prepared {
         Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables }
     }
 
     /// Returns the slots of the variables that are tokens, including those that the statement makes tokens.
     pub fn token_variables(&self) -> impl Iterator<Item = usize> {
         self.variables.iter().filter(|variable| variable.token_role.is_token()).map(|variable| variable.slot)
+    }
+
+    /// Returns whether the statement selects the rows of a table by the parameter at `position`.
+    pub fn filters_by(&self, position: usize) -> bool {
+        let mut is_found = false;
+        let mut visit = |scan: &Scan| {
+            let reads_parameter = |expr: &Expr| expr.slots().contains(&position);
+            let reads_column = |expr: &Expr| expr.slots().iter().any(|slot| *slot >= self.variables.len());
+
+            is_found |= scan.access.expressions().any(reads_parameter)
+                || scan
+                    .conditions
+                    .iter()
+                    .any(|condition| reads_parameter(condition) && reads_column(condition));
+        };
+
+        match &self.statement {
+            Statement::Query(query) => visit_scans(&query.node, &mut visit),
+            Statement::Write(write) => write.visit_scans(&mut visit),
+        }
+        is_found
     }
 
     /// Returns the result columns. A write without RETURNING has none.
@@ -170,9 +202,14 @@ fn partition_keys(
     match statement {
         Statement::Query(query) => visit_scans(&query.node, &mut |scan| scans.push(scan)),
         Statement::Write(write) => {
-            let Some(column) = catalog.table(write.table).partition_column else { return vec![None] };
+            let table = catalog.table(write.table);
+            // Any partition can append to a stream that has no partitioning column.
+            if table.partition_column.is_none() && !matches!(table.kind, TableKind::Stream { .. }) {
+                return vec![None];
+            }
+
             write.visit_scans(&mut |scan| scans.push(scan));
-            if let Action::Insert(insert) = &write.action {
+            if let (Action::Insert(insert), Some(column)) = (&write.action, table.partition_column) {
                 keys = inserted_keys(&insert.source, &insert.cells[column]);
             }
         }

@@ -5,8 +5,8 @@
 
 use crate::{
     Conventions, Datum, Environment, ErrorKind, Extension, Function, PartitionScope, PlanContext, Random,
-    ResultSet, Script, SqlError, SqlType, Statement, TableFunction, TokenRole,
-    embedded::{Prepared, Variable, Variables},
+    ResultSet, Script, SqlError, SqlType, Statement, TableFunction,
+    embedded::{Prepared, Variables},
     plan,
     plan::{Path, Placement, Scan, visit_scans},
     postgres::{self, TimeZone},
@@ -108,15 +108,8 @@ impl GenericPlan {
         }
 
         let types = Vec::from_iter(plans.parameters.iter().map(|parameter| parameter.sql_type));
-        let variables = types.iter().enumerate().map(|(slot, &sql_type)| Variable {
-            qualifier: None,
-            name: String::new(),
-            sql_type,
-            token_role: TokenRole::Plain,
-            slot,
-        });
         let plan = Arc::new(GenericPlan {
-            prepared: Prepared::from_statement(statement, variables.collect(), catalog),
+            prepared: Prepared::with_parameters(statement, &types, catalog),
             types,
             conventions: context.conventions,
             time_zone: context.time_zone.clone(),

@@ -8,7 +8,7 @@
 //! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
 //! already checked. The last integer key is cached, so most checks cost a few instructions.
 
-use crate::{Store, WriteError, meter, shape::Partitioning};
+use crate::{Store, WriteError, meter, shape::Partitioning, typed::KeyValue};
 use std::sync::Arc;
 use tollgate_schema::{catalog::TableId, cell, ring::Ring, row::RowRef};
 
@@ -27,6 +27,7 @@ pub(crate) struct Guard {
     scope: Option<Scope>,
     only_deletes: bool,
     is_validated: bool,
+    requires_local_keys: bool,
     /// The first violation since the guard was enabled.
     first_error: Option<WriteError>,
 }
@@ -85,6 +86,34 @@ impl Store {
         self.guard.is_validated = is_on;
     }
 
+    /// If `is_on`, a typed lookup of another partition's key panics, until [`Store::unguard`].
+    #[inline]
+    pub fn require_local_keys(&mut self, is_on: bool) {
+        self.guard.requires_local_keys = is_on;
+    }
+
+    /// Checks a value of the table's partitioning column, by which a procedure looks up rows.
+    ///
+    /// # Panics
+    ///
+    /// Panics if [local keys are required](Store::require_local_keys) and another partition owns `key`. The
+    /// lookup would otherwise report that existing rows do not exist.
+    #[inline]
+    pub fn check_lookup(&self, table: TableId, key: &impl KeyValue) {
+        if self.guard.requires_local_keys
+            && let Some((ring, local)) = self.placement()
+            && key.partition(ring).is_some_and(|owner| owner != local)
+        {
+            // System tables place some rows regardless of their keys.
+            let table = self.catalog().table(table);
+            assert!(
+                table.is_internal(),
+                "the key of {} belongs to another partition; use Procedure::multi to access it",
+                table.name
+            );
+        }
+    }
+
     /// Checks that the transaction may insert or update.
     #[inline]
     pub(crate) fn guard_space(&mut self) -> Result<(), WriteError> {
@@ -106,6 +135,7 @@ impl Store {
         self.guard.scope = None;
         self.guard.only_deletes = false;
         self.guard.is_validated = false;
+        self.guard.requires_local_keys = false;
         self.guard.first_error.take()
     }
 

@@ -2,24 +2,21 @@
 
 use super::{Body, Cause, Diagnostic, Exception, arguments::is_text_call, reply::Reply};
 use crate::{
-    Abort, Kind, MultiTx, Results,
+    Abort, MultiTx, Results,
     callee::{DUPLICATE_EVENT, EventRef},
     partitions::restart_with,
-    sql,
+    placement, sql,
     transaction::{AnyTx, Decision},
 };
 use smallvec::SmallVec;
 use tollgate_plpgsql::Host;
 use tollgate_sql::{
-    Datum, PartitionScope,
+    Datum,
     embedded::{Prepared, Variables},
 };
-use tollgate_storage::{DeliveryError, Savepoint, WriteError, deliver_copies, replicated, typed::Access};
+use tollgate_storage::{DeliveryError, Savepoint, WriteError, deliver_copies, replicated};
 
 const POLICY_CALLS_MAX: usize = 1_000;
-
-/// A call that holds this many partitions and needs another takes all, which bounds its restarts.
-const HELD_PARTITIONS_MAX: usize = 4;
 
 type Result<T> = std::result::Result<T, Box<Exception>>;
 
@@ -79,42 +76,9 @@ impl Host for Call<'_, '_, '_> {
         rows_max: u64,
         cells: &mut Vec<Datum>,
     ) -> Result<u64> {
-        let count = match &mut self.tx {
-            AnyTx::Single(tx) => {
-                if self.body.kind == Kind::Directed
-                    && let Some((ring, local)) = tx.store().placement()
-                    && variables
-                        .key_scopes(prepared, ring)
-                        .any(|scope| matches!(scope, PartitionScope::One(id) if id != local))
-                {
-                    let message = "the key belongs to another partition; remove DIRECTED to access it";
-                    return Err(Exception::new(Cause::Fatal, "0A000", message));
-                }
-
-                variables.run(prepared, (&mut [tx.store_mut()], None), rows_max, cells)
-            }
-            AnyTx::Multi(tx) => {
-                tx.checkpoint().check_canceled();
-                let ring = tx.ring();
-                let held = tx.held();
-                match variables.key_scopes(prepared, ring).fold(PartitionScope::Any, PartitionScope::and) {
-                    PartitionScope::One(id) if held.contains(id) || held.len() < HELD_PARTITIONS_MAX => {
-                        variables.run(
-                            prepared,
-                            (&mut [tx.partition(id.into()).store_mut()], None),
-                            rows_max,
-                            cells,
-                        )
-                    }
-                    PartitionScope::Any => {
-                        variables.run(prepared, (&mut tx.held_stores()[..1], None), rows_max, cells)
-                    }
-                    _ => variables.run(prepared, (tx.stores(), Some(ring)), rows_max, cells),
-                }
-            }
-        };
-
-        Ok(count?)
+        let stores = placement::stores_for(&mut self.tx, self.body.kind, prepared, variables)
+            .map_err(|error| Exception::new(Cause::Fatal, error.sqlstate(), &error.message))?;
+        Ok(variables.run(prepared, stores, rows_max, cells)?)
     }
 
     fn call(&mut self, routine: usize, arguments: &[Datum]) -> Result<Vec<Datum>> {

@@ -150,7 +150,8 @@ fn kind(
 
     let keys = if has_callees { None } else { program.key_parameters.as_ref() };
     let Some(clause) = &declaration.partition else {
-        return Ok(if keys.is_some_and(|keys| keys.is_empty()) { Kind::Anywhere } else { Kind::Multi });
+        let is_keyless_read = keys.is_some_and(|keys| keys.is_empty()) && program.written_tables.is_empty();
+        return Ok(if is_keyless_read { Kind::Anywhere } else { Kind::Multi });
     };
 
     let column = &catalog.table(clause.table).columns[clause.column];

@@ -75,6 +75,18 @@ impl Table<'_> {
         let arguments: Vec<_> = key.iter().map(|column| &column.name).collect();
         let find = self.find(&key);
 
+        // A row that exists is in the right partition, so only a miss needs the check.
+        let find = match self.check_lookup(&key) {
+            Some(check) => quote! {
+                let __found = { #find };
+                if __found.is_none() {
+                    #check
+                }
+                __found
+            },
+            None => find,
+        };
+
         vec![
             Method {
                 doc: "Looks up a row ID by primary key. The ID is valid until the row is deleted.",
@@ -119,11 +131,19 @@ impl Table<'_> {
         }
     }
 
+    /// Generates a statement that checks the variable named after the partitioning column, if `key` has it.
+    fn check_lookup(&self, key: &[&Column<'_>]) -> Option<TokenStream> {
+        let name = &self.columns[self.def.partition_column?].name;
+        let is_given = key.iter().any(|column| column.name == *name && !column.def.nullable);
+        is_given.then(|| quote!(self.store.check_lookup(self.id, &#name);))
+    }
+
     fn history_reads(&self, key: &Column<'_>) -> Vec<Method> {
         let row_ref = &self.row_ref;
         let name = &key.name;
         let parameters = parameters(&[key]);
         let iterator = quote!(impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>);
+        let check = self.check_lookup(&[key]);
         let rows = if key.def.column_type.is_integer() {
             quote!(self.store.history(self.id, i64::from(#name)))
         } else {
@@ -138,13 +158,13 @@ impl Table<'_> {
             Method {
                 doc: "Returns the rows with the given key, newest first.",
                 signature: quote!(history(self, #parameters) -> #iterator),
-                body: quote!(#rows.map(#row_ref::from)),
+                body: quote!(#check #rows.map(#row_ref::from)),
                 call: quote!(history(#name)),
             },
             Method {
                 doc: "Returns the key's rows at or after a timestamp, newest first. Reads no older row.",
                 signature: quote!(history_since(self, #parameters __from_us: i64) -> #iterator),
-                body: quote!(#rows.since(__from_us).map(#row_ref::from)),
+                body: quote!(#check #rows.since(__from_us).map(#row_ref::from)),
                 call: quote!(history_since(#name, __from_us)),
             },
         ]
@@ -205,6 +225,7 @@ impl Table<'_> {
         let parameters = parameters(&groups);
         let arguments: Vec<_> = groups.iter().map(|column| &column.name).collect();
         let encode = encode_key(&groups);
+        let check = self.check_lookup(&groups);
         let get = Method {
             doc: "Calls the closure on the group's row and returns the result, or `None` if the group does \
                  not exist. A closure is needed because some views compute their rows on demand.",
@@ -213,6 +234,7 @@ impl Table<'_> {
                     -> ::core::option::Option<R>
             },
             body: quote! {
+                #check
                 #encode
                 self.store.view_find(self.id, &__key).map(|row| __read(#row_ref::from(row.row())))
             },

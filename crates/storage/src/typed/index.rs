@@ -9,7 +9,7 @@ use std::{
     marker::PhantomData,
     ops::{Bound, RangeBounds},
 };
-use tollgate_schema::{catalog::TableId, row::RowRef, types::Type, value::Decimal};
+use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef, types::Type, value::Decimal};
 
 /// The Rust type of an index column. As in a row, the minimum value of a number stands for NULL.
 pub trait KeyValue {
@@ -18,10 +18,15 @@ pub trait KeyValue {
 
     /// Appends the key encoding of NULL, which sorts before all values.
     fn push_null(key: &mut Vec<u8>);
+
+    /// Returns the partition that owns the value, or `None` if its type cannot partition a table.
+    fn partition(&self, _ring: &Ring) -> Option<u16> {
+        None
+    }
 }
 
 macro_rules! fixed_width_key_values {
-    ($($rust:ty => $column_type:ident),*) => {$(
+    ($($rust:ty => $column_type:ident $(by $hash:ident)?),*) => {$(
         impl KeyValue for $rust {
             fn push(&self, key: &mut Vec<u8>) {
                 push_key(*self, Type::$column_type, key);
@@ -30,11 +35,17 @@ macro_rules! fixed_width_key_values {
             fn push_null(key: &mut Vec<u8>) {
                 <$rust as Scalar>::NULL.push(key);
             }
+
+            $(#[inline]
+            fn partition(&self, ring: &Ring) -> Option<u16> {
+                Some(ring.$hash(i64::from(*self)))
+            })?
         }
     )*};
 }
 
-fixed_width_key_values!(i8 => TinyInt, i16 => SmallInt, i32 => Integer, i64 => BigInt);
+fixed_width_key_values!(i8 => TinyInt by partition_of_int, i16 => SmallInt by partition_of_int);
+fixed_width_key_values!(i32 => Integer by partition_of_int, i64 => BigInt by partition_of_int);
 fixed_width_key_values!(f64 => Float, Decimal => Decimal);
 
 impl KeyValue for bool {
@@ -55,6 +66,10 @@ impl<T: AsRef<[u8]> + ?Sized> KeyValue for &T {
     fn push_null(key: &mut Vec<u8>) {
         key::push_text(None, key);
     }
+
+    fn partition(&self, ring: &Ring) -> Option<u16> {
+        Some(ring.partition_of_bytes((*self).as_ref()))
+    }
 }
 
 /// A search of an index, which restricts its columns from left to right.
@@ -67,6 +82,8 @@ pub struct IndexScan<'t, Row, Columns> {
     index: usize,
     /// The encoded values of the restricted columns.
     prefix: Vec<u8>,
+    /// The number of restricted columns.
+    restricted: usize,
     direction: Direction,
     types: PhantomData<(Row, Columns)>,
 }
@@ -84,7 +101,15 @@ impl<'t, Row, Columns> IndexScan<'t, Row, Columns> {
         let index = index.unwrap_or_else(|| panic!("{} has no index on {columns:?}", definition.name));
 
         let prefix = Vec::new();
-        IndexScan { store, table, index, prefix, direction: Direction::Forward, types: PhantomData }
+        IndexScan {
+            store,
+            table,
+            index,
+            prefix,
+            restricted: 0,
+            direction: Direction::Forward,
+            types: PhantomData,
+        }
     }
 
     /// Reverses the order of the rows.
@@ -113,6 +138,12 @@ impl<'t, Row, Columns> IndexScan<'t, Row, Columns> {
 impl<'t, Row, Next: KeyValue, Rest> IndexScan<'t, Row, (Next, Rest)> {
     /// Selects the rows in which the next column equals `value`.
     pub fn equal(mut self, value: Next) -> IndexScan<'t, Row, Rest> {
+        let table = self.store.catalog().table(self.table);
+        let column = table.ordered_indexes().nth(self.index).map(|columns| columns[self.restricted]);
+        if column == table.partition_column {
+            self.store.check_lookup(self.table, &value);
+        }
+
         value.push(&mut self.prefix);
         self.advance()
     }
@@ -156,8 +187,8 @@ impl<'t, Row, Next: KeyValue, Rest> IndexScan<'t, Row, (Next, Rest)> {
     }
 
     fn advance(self) -> IndexScan<'t, Row, Rest> {
-        let IndexScan { store, table, index, prefix, direction, .. } = self;
-        IndexScan { store, table, index, prefix, direction, types: PhantomData }
+        let IndexScan { store, table, index, prefix, restricted, direction, .. } = self;
+        IndexScan { store, table, index, prefix, restricted: restricted + 1, direction, types: PhantomData }
     }
 }
 
