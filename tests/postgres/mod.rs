@@ -1,6 +1,7 @@
 //! The PostgreSQL port: its wire protocol, and the catalog queries of the tools listed in `tools.txt`.
 
 mod call;
+mod consistency;
 mod ingest;
 mod interfaces;
 mod prepared;

@@ -275,7 +275,6 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
 async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -> Result<Value, String> {
     let mut statements: Statements = parse_arguments(arguments)?;
     statements.read_only = true;
-    statements.allow_stale = true;
 
     let results = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?.0;
     // Dropping a large result set would block the network thread.

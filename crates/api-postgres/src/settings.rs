@@ -138,7 +138,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting("statement_timeout", DEFAULT_TIMEOUT, Rule::Time),
     reported("TimeZone", "UTC", Rule::TimeZone),
     setting("tollgate.copy_batch_rows", "0", Rule::Count),
-    setting("tollgate.may_be_stale", "on", Rule::Boolean),
+    setting("tollgate.may_be_stale", "off", Rule::Boolean),
     setting("transaction_isolation", "read committed", ISOLATION),
     setting("transaction_read_only", "off", Rule::Fixed),
 ];
