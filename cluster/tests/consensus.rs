@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tollgate_cluster::{
     consensus::{
         Actions, Consensus, Digest, Frame, GROUP, Ineligibility, InvalidReplica, MemberConfig,
-        MembershipError, Now, ReplicatedLog, Role, TICK_MS, check_removal,
+        MembershipError, Now, Outage, ReplicatedLog, Role, TICK_MS, TimeFault, check_removal,
     },
     faulty_disk::FaultyDisk,
     log::{self, LogBatch, LogConfig},
@@ -253,6 +253,57 @@ fn earlier_clock_is_used_until_clocks_agree() {
     nodes.0[0].clock_us = DAY_US;
     nodes.run(SECOND);
     assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(DAY_US + 500_000));
+}
+
+/// Returns a cluster whose third voter is down. As after a restart, no peer has confirmed the others' clocks.
+fn two_with_unconfirmed_time(clocks_us: [i64; 2], data_us: i64) -> Nodes {
+    let mut nodes = Nodes::three();
+    nodes.0[2].is_isolated = true;
+    nodes.run(2 * SECOND);
+
+    for (node, clock_us) in nodes.0.iter_mut().zip(clocks_us) {
+        node.clock_us = clock_us;
+        node.consensus.set_time_state(true, data_us);
+        node.consensus.set_time_state(false, data_us);
+    }
+
+    nodes.run(5 * SECOND);
+    nodes
+}
+
+#[test]
+fn two_voters_decide_only_if_one_clock_is_credible() {
+    const MINUTE_US: i64 = 60_000_000;
+    let faults = |nodes: &Nodes| [0, 1].map(|node| nodes.0[node].consensus.time_fault());
+    let outage = |nodes: &mut Nodes| {
+        let leader = nodes.leader().unwrap();
+        nodes.0[leader].consensus.record_serving();
+        nodes.run(SECOND);
+        nodes.0[1].consensus.outage()
+    };
+
+    // The data refutes the slow clock, so the other node leads and keeps its own time.
+    let nodes = two_with_unconfirmed_time([0, MINUTE_US], MINUTE_US);
+    assert_eq!(faults(&nodes), [Some(TimeFault::BehindData), None]);
+    assert_eq!(nodes.leader(), Some(1));
+    assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(MINUTE_US + 500_000));
+
+    // A small difference is settled in favor of the earlier clock.
+    let nodes = two_with_unconfirmed_time([0, 3_000_000], 0);
+    assert_eq!(faults(&nodes), [None, None]);
+    assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(500_000));
+
+    // Either clock can be wrong, until the third voter agrees with one.
+    let mut nodes = two_with_unconfirmed_time([0, MINUTE_US], 0);
+    assert_eq!(faults(&nodes), [Some(TimeFault::Disputed); 2]);
+    assert_eq!(outage(&mut nodes), Some(Outage::WrongTime));
+    assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(500_000));
+
+    nodes.0[2].clock_us = MINUTE_US;
+    nodes.0[2].is_isolated = false;
+    nodes.run(5 * SECOND);
+    assert_ne!(nodes.leader(), Some(0));
+    assert_eq!(outage(&mut nodes), None);
 }
 
 #[test]

@@ -1,12 +1,17 @@
-//! Jumps of the system clock affect neither transaction times nor expiry until they are accepted.
+//! Jumps of the system clock affect neither transaction times nor expiry until they are accepted, and a node
+//! that cannot know the time makes no decisions.
 
 use crate::support::{
     Server,
-    cluster::{Cluster, report},
+    cluster::{Cluster, report, transfer},
     faults::{self, Fault},
-    http, wait,
+    http,
+    postgres_client::PostgresClient,
+    wait,
 };
+use std::fs;
 use tollgate_schema::value::Value;
+use tollgate_sys::clock;
 
 const SCHEMA: &str =
     "CREATE TABLE events (id INT NOT NULL, at TIMESTAMP NOT NULL) USING TTL 1 DAYS ON COLUMN at;
@@ -83,4 +88,130 @@ fn restart_does_not_accept_clock_jump() {
     node.wait_for_log("jumped by -172800 s");
     faults::set(&node, Fault::ClockAhead);
     wait_for_jump(&node, 0);
+}
+
+/// Shifts the system clock of the node's next run.
+fn set_offset(node: &Server, seconds: i64) {
+    fs::write(node.data_directory().with_file_name("clock-offset"), seconds.to_string()).unwrap();
+}
+
+/// Asserts that the node rejects writes for the given reason, and still serves its `rows`.
+fn assert_refuses(node: &Server, reason: &str, rows: i64) {
+    let health = || http::get(node.http, "/api/v1/health").unwrap().json();
+    let health = wait::until_matches(health, |health| health["clock_warning"].to_string().contains(reason));
+    let health = health.expect(reason);
+    assert!(health["status"] == "degraded" && health["deciding"] == false, "{health}");
+
+    for reply in [
+        node.http_sql("INSERT INTO events VALUES (1, NOW())"),
+        node.post("/api/v1/procedures/events.insert", r#"{"parameters": [1, 0]}"#),
+    ] {
+        assert!(reply.status == 503 && reply.body.contains(reason), "{}", reply.body);
+    }
+    assert!(has_rows(node, rows));
+}
+
+/// Waits until the node stores a row, and asserts that its time is the real one.
+fn assert_decides_now(node: &Server) {
+    let before_us = clock::system_us();
+    wait::until_true(|| node.http_sql("INSERT INTO events VALUES (1, NOW())").status == 200)
+        .expect("writes resume");
+
+    let latest = node.volt_sql("SELECT SINCE_EPOCH(MICROS, MAX(at)) FROM events");
+    let at_us = latest.unwrap().as_integer().unwrap();
+    assert!((before_us..=clock::system_us()).contains(&at_us), "{} µs late", before_us - at_us);
+}
+
+#[test]
+fn long_downtime_stops_decisions_until_the_clock_is_accepted() {
+    let mut node = Server::prepare(&faults::settings());
+    set_offset(&node, -15 * 86_400);
+    node.restart();
+    node.volt_sql(SCHEMA);
+    insert(&node);
+
+    // A second reboot does not make the clock more credible.
+    set_offset(&node, 0);
+    for _ in 0..2 {
+        node.kill();
+        faults::simulate_reboot(&node);
+        node.restart();
+        assert_refuses(&node, "before its downtime", 1);
+    }
+
+    node.post_ok("/api/v1/admin/accept-clock", "");
+    assert_decides_now(&node);
+}
+
+#[test]
+fn clock_behind_the_data_stops_decisions() {
+    let mut node = Server::with(&faults::settings());
+    node.volt_sql(SCHEMA);
+    insert(&node);
+    node.kill();
+
+    set_offset(&node, -3_600);
+    faults::simulate_reboot(&node);
+    node.restart();
+    assert_refuses(&node, "before its downtime", 1);
+
+    node.post_ok("/api/v1/admin/accept-clock", "");
+    assert_refuses(&node, "ahead of the node's clock", 1);
+
+    node.kill();
+    set_offset(&node, 0);
+    node.restart();
+    node.post_ok("/api/v1/admin/accept-clock", "");
+    assert_decides_now(&node);
+}
+
+#[test]
+fn cluster_decides_after_a_long_downtime_once_a_majority_accepts_the_clock() {
+    let mut cluster = Cluster::prepare(3, &faults::settings());
+    cluster.nodes.iter().for_each(|node| set_offset(node, -15 * 86_400));
+    cluster.bootstrap();
+    cluster.nodes[0].volt_sql(SCHEMA);
+    insert(&cluster.nodes[0]);
+
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    for node in &mut cluster.nodes {
+        set_offset(node, 0);
+        faults::simulate_reboot(node);
+        node.spawn();
+    }
+    let leader = cluster.leader();
+    assert_refuses(&cluster.nodes[(leader + 1) % 3], "before its downtime", 1);
+
+    for node in &cluster.nodes[..2] {
+        node.post_ok("/api/v1/admin/accept-clock", "");
+    }
+    assert_decides_now(&cluster.nodes[2]);
+}
+
+#[test]
+fn slow_follower_does_not_hold_back_a_restarted_leader() {
+    let mut cluster = Cluster::prepare(3, &faults::settings());
+    set_offset(&cluster.nodes[2], -600);
+    cluster.bootstrap();
+    if cluster.leader() != 0 {
+        transfer(&cluster.nodes[0], "0");
+    }
+    cluster.nodes[0].volt_sql(SCHEMA);
+    insert(&cluster.nodes[0]);
+
+    // The slow node's clients are served by the leader's clock.
+    let slow = &cluster.nodes[2];
+    slow.wait_for_log("makes no decisions");
+    insert(slow);
+    slow.post_ok("/api/v1/procedures/events.insert", r#"{"parameters": [1, "2100-01-01"]}"#);
+    assert!(PostgresClient::connect(slow.postgres).query("DELETE FROM events").starts_with("C DELETE 3"));
+    assert_decides_now(slow);
+
+    // After its restart, the slow node no longer knows that the others overruled its clock.
+    cluster.nodes[1].kill();
+    for restarted in [0, 2] {
+        cluster.nodes[restarted].kill();
+        cluster.nodes[restarted].restart();
+        assert_decides_now(&cluster.nodes[0]);
+    }
 }

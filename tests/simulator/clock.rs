@@ -53,6 +53,7 @@ impl Clock {
 
         consensus.set_clock_jumped(self.guard.jump_us != 0);
         let latest_us = engine.partitions().map(|partition| partition.last_timestamp_us()).max();
+        consensus.set_time_state(self.guard.is_time_unknown(), latest_us.unwrap_or(0));
         assert!(latest_us < Some(now_us + 2 * SKEW_MAX_US), "a clock jump reached a transaction");
         self.guard.jump_us == 0
     }

@@ -48,3 +48,12 @@ pub(crate) fn set_start_time(server: &Server, time_s: i64) {
     let offset_s = time_s - clock::system_us() / 1_000_000;
     fs::write(server.data_directory().with_file_name("clock-offset"), offset_s.to_string()).unwrap();
 }
+
+/// Replaces the recorded boot ID, so that the server takes a later time for downtime instead of a jump.
+pub(crate) fn simulate_reboot(server: &Server) {
+    let path = server.data_directory().join("clock.json");
+    if let Ok(text) = fs::read_to_string(&path) {
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+        fs::write(path, text.replace(boot_id.trim_end(), "an earlier boot")).unwrap();
+    }
+}

@@ -69,6 +69,9 @@ pub struct Heartbeat {
     /// Whether the sender is ignoring a system clock jump. It can still become the leader, but it does not
     /// expire rows by age while it ignores the jump.
     pub has_clock_jumped: bool,
+    /// Whether the sender has a [`TimeFault`](super::TimeFault), so that it rejects writes if it leads.
+    #[serde(default)]
+    pub has_time_fault: bool,
     /// Warnings for operators.
     pub warnings: Vec<String>,
     /// All members, if it is the leader.
@@ -84,9 +87,9 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Returns the ineligibility reason to show to operators. A clock jump counts as one.
+    /// Returns the ineligibility reason to show to operators. A clock jump or time fault counts as one.
     pub(super) fn reported_ineligibility(&self) -> Option<Ineligibility> {
-        self.impediment.or(self.has_clock_jumped.then_some(Ineligibility::Clock))
+        self.impediment.or((self.has_clock_jumped || self.has_time_fault).then_some(Ineligibility::Clock))
     }
 }
 

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Component, Consensus, Heartbeat, Ineligibility, Integrity, LeaderEpoch, LogEvent, MembershipError, Now,
+    Component, Consensus, Heartbeat, Ineligibility, Integrity, LeaderEpoch, LogEvent, MembershipError,
     TICK_MS,
 };
 
 /// Maximum tolerated clock skew between members.
-const CLOCK_OFFSET_MAX_US: u64 = 500_000;
+pub(super) const CLOCK_OFFSET_MAX_US: u64 = 500_000;
 /// Minimum time for which clocks must disagree before this node considers its clock skewed. A delayed
 /// heartbeat briefly looks like a slow clock.
 const CLOCK_SKEW_TICKS: u64 = 500 / TICK_MS;
@@ -167,16 +167,23 @@ impl Consensus {
         let is_stalled = self.exceeds_limit(Component::Log);
         let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
 
+        // A follower with a time fault serves only reads, so it is of use only if this node cannot serve at
+        // all.
+        let accepts_time_fault = !self.may_lead() || self.leadership.lacks_key;
+
         let heartbeat = |member: u64| &self.peers[&member].heartbeat;
         let candidates = self.replica.peers().into_iter().filter(|peer| {
             self.replica.members().voters.contains(&peer.member)
                 && self.is_alive(peer.member)
                 && !heartbeat(peer.member).is_applying
+                && (accepts_time_fault || !heartbeat(peer.member).has_time_fault)
                 && is_eligible(peer.member, heartbeat(peer.member))
                 && peer.matched >= self.commits.oldest().max(needed_index)
         });
 
-        let health = |heartbeat: &Heartbeat| (heartbeat.impediment.is_none(), heartbeat.warnings.is_empty());
+        let health = |heartbeat: &Heartbeat| {
+            (!heartbeat.has_time_fault, heartbeat.impediment.is_none(), heartbeat.warnings.is_empty())
+        };
         candidates.max_by_key(|peer| (health(heartbeat(peer.member)), peer.matched)).map(|peer| peer.member)
     }
 
@@ -259,8 +266,8 @@ impl Consensus {
         }
 
         // A stalled disk is left to `healthier_successor`, which compares it with the followers' disks.
-        let should_hand_over =
-            self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
+        let should_hand_over = self.time_fault().is_some()
+            || self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
         let any_successor = || {
             if self.has_failed_partition() || self.leadership.lacks_key {
                 // This node cannot serve at all, so even a full or drained member is a better leader.
@@ -326,31 +333,6 @@ impl Consensus {
 
         // Peers that also disagree with each other do not show which clock is wrong.
         remains_skewed || skewed_offsets.clone().any(|offset_us| count_near(offset_us) > voters.len() / 2)
-    }
-
-    /// Returns an upper bound on wall-clock time minus monotonic time, in microseconds, as confirmed by a
-    /// peer. Returns `None` if no heartbeat has arrived yet or this node is the only voter.
-    ///
-    /// Detecting a clock jump takes time, and is impossible with only one follower. Transaction time never
-    /// decreases, so without this bound a single wrong timestamp would expire rows on all nodes.
-    pub fn wall_offset_max_us(&self) -> Option<i64> {
-        if self.replica.is_sole_voter() {
-            return None;
-        }
-
-        let Now { monotonic_us, wall_us } = self.last_clock_agreement?;
-        Some(wall_us - monotonic_us as i64 + CLOCK_OFFSET_MAX_US as i64)
-    }
-
-    /// Records how far a peer's clock is ahead of this node's. If the clocks have never agreed, the earlier
-    /// one is used, because transaction time can catch up but cannot go back.
-    pub(super) fn record_clock_offset(&mut self, offset_us: i64) {
-        if offset_us.unsigned_abs() <= CLOCK_OFFSET_MAX_US {
-            self.last_clock_agreement = Some(self.now);
-        } else if self.last_clock_agreement.is_none() {
-            let wall_us = self.now.wall_us.saturating_add(offset_us.min(0)).max(0);
-            self.last_clock_agreement = Some(Now { wall_us, ..self.now });
-        }
     }
 
     /// Records whether this node is ignoring a jump of its system clock. Call it periodically. A leader that

@@ -11,6 +11,7 @@
 //! - `frame`: messages between members.
 //! - `peer`: the last known state of each peer.
 //! - `leadership`: leader epochs, handover and failover.
+//! - `time`: the bound on this node's time, and its faults.
 //! - `members`: membership changes.
 //! - `snapshots`: log retention and snapshot catch-up.
 //! - `backup`: log retention for continuous backup.
@@ -36,6 +37,7 @@ mod recovery;
 mod snapshots;
 mod staleness;
 mod storage;
+mod time;
 mod view;
 
 use std::collections::BTreeMap;
@@ -58,6 +60,7 @@ pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
 pub use purge::UnpurgedMember;
 pub use staleness::Staleness;
 pub use storage::Integrity;
+pub use time::TimeFault;
 pub use view::{ClusterView, MemberView, Role};
 
 /// The ID of the Raft group shared by all partitions.
@@ -180,9 +183,7 @@ pub struct Consensus {
     outbox: Outbox,
     name: String,
     now: Now,
-    /// The last time a peer's wall clock agreed with this node's. Until that happens, this is the time of the
-    /// first heartbeat, according to the earlier of the two clocks.
-    last_clock_agreement: Option<Now>,
+    time: time::TimeState,
     ticks: u64,
     election_ticks: u64,
     progress: progress::Progress,
@@ -244,7 +245,7 @@ impl Consensus {
             outbox: Outbox::default(),
             name: config.name,
             now: Now::default(),
-            last_clock_agreement: None,
+            time: time::TimeState::default(),
             ticks: 0,
             election_ticks,
             progress: progress::Progress::default(),
@@ -306,9 +307,7 @@ impl Consensus {
                 self.purge.wanted_index = self.purge.wanted_index.max(heartbeat.purge.wanted_index);
                 let is_from_leader = !heartbeat.members.is_empty() && self.replica.leader() == Some(from);
                 peer.record_heartbeat(heartbeat, self.ticks, self.now.wall_us);
-
-                let offset_us = peer.clock_offset_us;
-                self.record_clock_offset(offset_us);
+                self.compare_clock(from);
 
                 // Send the heartbeat together with the Raft heartbeat response, so that the leader wakes only
                 // once.
@@ -420,6 +419,7 @@ impl Consensus {
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
             impediment: self.ineligibility(),
             has_clock_jumped: self.leadership.has_clock_jumped,
+            has_time_fault: self.time_fault().is_some(),
             members: self.leader_epoch().map_or(Vec::new(), |_| self.replica.members().all()),
         }
     }

@@ -81,6 +81,9 @@ pub enum Outage {
     /// The leader has reached a memory or disk limit.
     #[error("the leader rejects writes at its memory or disk limit; free space or raise the limit")]
     WritesRejected,
+    /// The leader has a [`TimeFault`](super::TimeFault).
+    #[error("the leader cannot trust its clock; run `tollgate status` on it for the cause and the remedy")]
+    WrongTime,
     /// An operator paused writes.
     #[error("an operator paused writes; run `tollgate call @Resume`")]
     Paused,
@@ -318,6 +321,8 @@ impl Consensus {
             Some(Outage::Stalled)
         } else if heartbeat.members.is_empty() || heartbeat.is_taking_over {
             Some(Outage::NotServing)
+        } else if heartbeat.has_time_fault {
+            Some(Outage::WrongTime)
         } else if heartbeat.impediment == Some(Ineligibility::Space) {
             Some(Outage::WritesRejected)
         } else if self.is_paused() {

@@ -78,8 +78,13 @@ pub(crate) struct AcceptedClock {
 async fn accept_clock(
     State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<AcceptedClock>> {
-    let accepted =
-        tokio::task::spawn_blocking(move || context.clock.accept(context.board.last_timestamp_us()));
+    let accepted = tokio::task::spawn_blocking(move || {
+        context.clock.accept(
+            &context.replication,
+            &context.status.health.router,
+            context.board.last_timestamp_us(),
+        )
+    });
     let step_seconds = accepted.await.map_err(|_| AdmissionError::Stopping)?;
     Ok(Json(AcceptedClock { step_seconds }))
 }

@@ -168,7 +168,7 @@ impl Dispatcher {
     ) {
         let router = &self.context.router;
         let (_, id, procedure, policy) = match last {
-            Some(last) if last.0 == call.name && !router.is_paused() => last,
+            Some(last) if last.0 == call.name && !router.is_refusing() => last,
             _ => match admit(router, &self.caller, call.name) {
                 Ok((id, procedure, policy)) => last.insert((call.name, id, procedure, policy)),
                 Err(error) => {

@@ -175,6 +175,9 @@ impl LeaderTasks {
         let core = &self.core;
         self.wait_for_partitions().await?;
 
+        // Nothing may be decided before the time is checked, and imports start below.
+        core.clock.check(&core.replication, &core.router, core.board.last_timestamp_us());
+
         self.apply_schemas(leader_epoch).await?;
         token_key::activate(core).await?;
 

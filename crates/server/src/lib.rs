@@ -415,7 +415,8 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     consensus.persisted(batch.ready_number());
 
     let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
-    Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
+    let clock = ClockMonitor::start(&config.data_dir, &mut consensus, data_us);
+    Ok(NodeData { state, member, consensus, writer, clock })
 }
 
 /// Waits until a standalone node has elected itself.
@@ -714,7 +715,7 @@ async fn run_maintenance(
         }
 
         process.sample_growth(&core.router.registry());
-        core.clock.check(&core.replication, core.board.last_timestamp_us());
+        core.clock.check(&core.replication, &core.router, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
         if let Some(cluster) = &core.cluster {
             cluster.check_clock_skew();

@@ -1,6 +1,7 @@
 //! Checks the system clock against the monotonic clock. *Node time* follows the system clock while the two
 //! agree. After a jump it continues at the monotonic rate until the jump is reverted or accepted, so a wrong
-//! time never reaches a transaction. This module reads no clock, which lets the simulator run it.
+//! time never reaches a transaction. The monotonic clock cannot bridge a reboot, after which the time can be
+//! *unknown*. This module reads no clock, which lets the simulator run it.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,10 @@ const TOLERANCE_US: i64 = SECOND_US;
 /// A step of up to this size, such as an NTP correction, is accepted once it has lasted [`SETTLE_US`].
 const CORRECTION_MAX_US: i64 = 300 * SECOND_US;
 const SETTLE_US: i64 = 60 * SECOND_US;
+/// The part of a backward correction that one observation applies, which slows node time by about 5%.
+const SLEW_STEP_US: i64 = 25_000;
+/// A machine can boot with the time of its shutdown, and set its clock within this time afterward.
+const CLOCK_SYNC_MAX_US: i64 = 600 * SECOND_US;
 /// Longest time gap across a reboot that is accepted as downtime. The monotonic clock restarts at boot and
 /// cannot confirm the gap, so a longer gap is treated as a jump of the system clock.
 const DOWNTIME_MAX_US: i64 = 14 * 86_400 * SECOND_US;
@@ -53,6 +58,12 @@ pub struct ClockGuard {
     /// Whether node time resumed from the last known time after a reboot, and so lags by the unknown
     /// downtime.
     is_lower_bound: bool,
+    /// Whether the jump may be downtime that node time has missed.
+    #[serde(default)]
+    may_be_downtime: bool,
+    /// Monotonic time until which a jump forward may be the machine setting its clock after a reboot.
+    #[serde(default)]
+    synced_by_us: i64,
 }
 
 impl ClockGuard {
@@ -64,6 +75,8 @@ impl ClockGuard {
             observed_us: now.system_us,
             jumped_at_us: 0,
             is_lower_bound: false,
+            may_be_downtime: false,
+            synced_by_us: 0,
         }
     }
 
@@ -78,8 +91,18 @@ impl ClockGuard {
         let system_us = if is_still_ahead { corrected_us } else { last_us };
         let mut guard = ClockGuard::trusting(Reading { system_us, ..now });
         guard.is_lower_bound = !is_still_ahead;
+        if previous.is_some() {
+            guard.synced_by_us = now.monotonic_us.saturating_add(CLOCK_SYNC_MAX_US);
+        }
+
         guard.observe(now);
         guard
+    }
+
+    /// Returns whether node time may lag by a downtime of unknown length. Nothing may be decided at such a
+    /// time.
+    pub fn is_time_unknown(&self) -> bool {
+        self.is_lower_bound || self.may_be_downtime
     }
 
     /// Follows small corrections of the system clock, and records jumps. Call it about twice a second.
@@ -89,12 +112,18 @@ impl ClockGuard {
         if jump_us.abs_diff(self.jump_us) > TOLERANCE_US as u64 {
             self.jump_us = jump_us;
             self.jumped_at_us = now.monotonic_us;
+            self.may_be_downtime |= jump_us > CORRECTION_MAX_US && now.monotonic_us < self.synced_by_us;
         }
 
         let is_downtime = self.is_lower_bound && (0..=DOWNTIME_MAX_US).contains(&jump_us);
         let has_settled = now.monotonic_us.saturating_sub(self.jumped_at_us) >= SETTLE_US;
-        if jump_us == 0 || is_downtime || has_settled && jump_us.saturating_abs() <= CORRECTION_MAX_US {
-            *self = ClockGuard::trusting(now);
+        let is_correction = has_settled && jump_us.saturating_abs() <= CORRECTION_MAX_US;
+        if is_correction && jump_us < 0 && !self.is_time_unknown() {
+            // Stepping back would put node time behind the data, which stops all decisions.
+            self.offset_us -= SLEW_STEP_US;
+            self.jump_us += SLEW_STEP_US;
+        } else if jump_us == 0 || is_downtime || is_correction {
+            *self = ClockGuard { synced_by_us: self.synced_by_us, ..ClockGuard::trusting(now) };
         }
     }
 }
@@ -119,15 +148,51 @@ mod tests {
 
     #[test]
     fn large_jumps_are_ignored_and_small_ones_accepted_after_delay() {
-        for jump in [100 * DAY, -100 * DAY, 3600, 30, -30] {
+        for jump in [100 * DAY, -100 * DAY, 3600, 30] {
             let mut guard = ClockGuard::trusting(at(0, 0));
             assert_eq!(observe(&mut guard, at(100, 100 + jump)), (100, jump));
             assert_eq!(observe(&mut guard, at(110, 110)), (110, 0));
             assert_eq!(observe(&mut guard, at(200, 200 + jump)), (200, jump));
             assert_eq!(observe(&mut guard, at(259, 259 + jump)), (259, jump));
 
-            let expected = if jump.abs() == 30 { (260 + jump, 0) } else { (260, jump) };
+            let expected = if jump == 30 { (260 + jump, 0) } else { (260, jump) };
             assert_eq!(observe(&mut guard, at(260, 260 + jump)), expected);
+            assert!(!guard.is_time_unknown());
+        }
+    }
+
+    #[test]
+    fn small_backward_jump_slows_node_time_until_the_clocks_agree() {
+        let mut guard = ClockGuard::trusting(at(0, 0));
+        let mut last_us = guard.observed_us;
+        let agrees = |second: &i64| {
+            let now = at(*second, second - 30);
+            guard.observe(now);
+
+            let node_us = now.node_us(guard.offset_us);
+            let elapsed_us = node_us - std::mem::replace(&mut last_us, node_us);
+            assert!(elapsed_us >= SECOND_US - SLEW_STEP_US || node_us == now.system_us, "{elapsed_us}");
+            assert!(elapsed_us >= -SLEW_STEP_US);
+            guard.jump_us == 0
+        };
+
+        let second = (1..2_000).find(agrees);
+        assert!(second > Some(60), "{second:?}");
+    }
+
+    #[test]
+    fn clock_that_is_set_soon_after_a_reboot_makes_the_time_unknown() {
+        let previous = Some(ClockGuard::trusting(at(500, 0)));
+        for (previous, set_at, is_unknown) in
+            [(previous, 40, true), (previous, 900, false), (None, 40, false)]
+        {
+            let mut guard = ClockGuard::after_boot(previous, 0, at(9, 9));
+            assert_eq!(observe(&mut guard, at(20, 20)), (20, 0));
+            assert!(!guard.is_time_unknown());
+
+            assert_eq!(observe(&mut guard, at(set_at, set_at + DAY)), (set_at, DAY));
+            assert_eq!(observe(&mut guard, at(5000, 5000 + DAY)), (5000, DAY));
+            assert_eq!(guard.is_time_unknown(), is_unknown);
         }
     }
 
@@ -139,7 +204,11 @@ mod tests {
         for wrong in [100 * DAY, -100 * DAY] {
             let mut guard = ClockGuard::after_boot(previous, 0, at(9, wrong));
             assert_eq!(observe(&mut guard, at(10, wrong + 1)), (1, wrong));
+            assert!(guard.is_time_unknown());
+            assert!(ClockGuard::after_boot(Some(guard), 0, at(9, wrong + 60)).is_time_unknown());
+
             assert_eq!(observe(&mut guard, at(11, DAY)), (DAY, 0));
+            assert!(!guard.is_time_unknown());
         }
 
         assert_eq!(ClockGuard::after_boot(None, 0, at(9, 0)).jump_us, 0);
@@ -153,6 +222,7 @@ mod tests {
         for jump in [DAY, 0] {
             let mut guard = ClockGuard::after_boot(Some(previous), 0, at(9, 90 + jump));
             assert_eq!(observe(&mut guard, at(10, 91 + jump)), (91, jump));
+            assert_eq!(guard.is_time_unknown(), jump != 0);
         }
     }
 }

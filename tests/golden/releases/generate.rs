@@ -7,9 +7,9 @@
 //! The database is filled in three rounds, an hour apart. The first two end with a snapshot, which moves
 //! rows to data files. The third exists only in the write-ahead log, and has not been exported.
 
-use super::{CUSTOMERS, Database, directory, simulate_reboot};
+use super::{CUSTOMERS, Database, directory};
 use crate::support::{
-    programs,
+    faults, programs,
     security::{PASSWORD, add_user_with, administer},
     wait,
 };
@@ -72,7 +72,7 @@ fn write_release_fixture() {
     assert_eq!(database.exported_payments(), 16, "the last round must await its export");
     database.run("backup backup");
     database.server.kill();
-    simulate_reboot(&database.server);
+    faults::simulate_reboot(&database.server);
 
     fs::create_dir_all(&release).unwrap();
     fs::write(release.join("api-key"), api_key + "\n").unwrap();

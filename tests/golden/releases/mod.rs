@@ -22,10 +22,7 @@ use crate::support::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rdkafka::{ClientConfig, consumer::BaseConsumer, producer::BaseRecord};
 use serde_json::{Value as Json, json};
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 /// The time at which the databases were created: 2020-01-01 12:00 UTC.
 const CREATED_S: i64 = 1_577_880_000;
@@ -46,15 +43,6 @@ const KAFKA_LOGIN: [(&str, &str); 4] = [
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/releases")
-}
-
-/// Replaces the recorded boot ID, so that the server takes a later time for downtime instead of a jump.
-fn simulate_reboot(server: &Server) {
-    let path = server.data_directory().join("clock.json");
-    if let Ok(text) = fs::read_to_string(&path) {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
-        fs::write(path, text.replace(boot_id.trim_end(), "an earlier boot")).unwrap();
-    }
 }
 
 /// A server with the configuration of the released databases.
@@ -92,7 +80,7 @@ impl Database {
     /// Starts the server as if its machine had booted `hours` after the database was created.
     fn start(&mut self, hours: i64) {
         self.started_s = CREATED_S + hours * HOUR_S;
-        simulate_reboot(&self.server);
+        faults::simulate_reboot(&self.server);
         faults::set_start_time(&self.server, self.started_s);
         self.server.restart();
     }

@@ -82,6 +82,8 @@ pub struct CallRouter {
     pub backpressure: Arc<Backpressure>,
     /// The reason writes are currently rejected, if any.
     writes_refused: RwLock<Option<String>>,
+    /// The reason that this node's time is unfit for writes, if any.
+    time_fault: RwLock<Option<String>>,
     refusing: AtomicBool,
     /// Whether an operator has paused writes.
     paused: AtomicBool,
@@ -101,6 +103,7 @@ impl CallRouter {
             executors,
             backpressure: Arc::default(),
             writes_refused: RwLock::new(None),
+            time_fault: RwLock::new(None),
             refusing: AtomicBool::new(false),
             paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -160,11 +163,14 @@ impl CallRouter {
         self.registry.get().find(name).expect("system procedures are always registered")
     }
 
-    /// Returns the procedure, unless it writes and an operator has paused writes.
+    /// Returns the procedure, unless it writes while an operator has paused writes or the time is wrong.
     #[inline]
     pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, AdmissionError> {
-        if self.is_paused() && !self.registry.get().get(id).procedure.read_only {
-            return Err(AdmissionError::WritesRefused("paused by an operator".to_string()));
+        if self.is_refusing() && !self.registry.get().get(id).procedure.read_only {
+            let pause = self.is_paused().then(|| "paused by an operator".to_string());
+            if let Some(reason) = pause.or_else(|| self.time_fault.read().clone()) {
+                return Err(AdmissionError::WritesRefused(reason));
+            }
         }
 
         Ok(id)
@@ -179,17 +185,27 @@ impl CallRouter {
 
     /// Starts rejecting writes with `reason`, or stops doing so if it is `None`.
     pub fn refuse_writes(&self, reason: Option<String>) {
-        let mut refused = self.writes_refused.write();
-        self.refusing.store(reason.is_some() || self.is_paused(), Ordering::Relaxed);
-        *refused = reason;
+        *self.writes_refused.write() = reason;
+        self.update_refusing();
     }
 
     /// Pauses or resumes writes on behalf of an operator. This is independent of `refuse_writes`.
     pub fn pause(&self, pause: bool) {
-        // The lock orders this update of `refusing` with the one in `refuse_writes`.
-        let refused = self.writes_refused.write();
         self.paused.store(pause, Ordering::Relaxed);
-        self.refusing.store(pause || refused.is_some(), Ordering::Relaxed);
+        self.update_refusing();
+    }
+
+    /// Rejects writes as a pause does while there is a `reason`, because they would get a wrong timestamp.
+    pub fn set_time_fault(&self, reason: Option<String>) {
+        *self.time_fault.write() = reason;
+        self.update_refusing();
+    }
+
+    fn update_refusing(&self) {
+        // The exclusive lock orders concurrent updates, so that the last one sees every cause.
+        let refused = self.writes_refused.write();
+        let is_refusing = refused.is_some() || self.is_paused() || self.time_fault.read().is_some();
+        self.refusing.store(is_refusing, Ordering::Relaxed);
     }
 
     /// Returns whether an operator has paused writes.
@@ -197,7 +213,7 @@ impl CallRouter {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// Returns whether writes are rejected, because of a pause or a resource shortage.
+    /// Returns whether writes are rejected, because of a pause, a time fault or a resource shortage.
     #[inline]
     pub fn is_refusing(&self) -> bool {
         self.refusing.load(Ordering::Relaxed)

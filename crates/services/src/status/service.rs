@@ -90,8 +90,9 @@ impl ServiceStatus {
 
         // A node that only rejects writes stays ready, so that it still receives reads and the commands that
         // resume writes.
-        let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
-            && cluster.is_none_or(Cluster::is_ready);
+        let is_ready =
+            matches!(outage, None | Some(Outage::WritesRejected | Outage::WrongTime | Outage::Paused))
+                && cluster.is_none_or(Cluster::is_ready);
         let long_calls = monitor.watchdog.long_calls();
         let clock = monitor.clock.status();
         let scrub = monitor.board.scrub.lock().status.clone();
@@ -106,7 +107,7 @@ impl ServiceStatus {
             || long_calls.iter().any(|call| call.cannot_be_ended)
             || progress_problem.is_some()
             || scrub.corruption.is_some()
-            || outage == Some(Outage::WritesRejected)
+            || matches!(outage, Some(Outage::WritesRejected | Outage::WrongTime))
         {
             ServiceState::Degraded
         } else if is_paused {

@@ -12,7 +12,7 @@ use super::{
     set_boot_time, settings, sql, time_of, transfer, withdraw,
 };
 use crate::{
-    golden::releases::{directory, generate::archive, simulate_reboot},
+    golden::releases::{directory, generate::archive},
     support::{
         Server, Settings,
         faults::{self, Fault},
@@ -324,6 +324,6 @@ fn wait_for_backup(leader: &Server) {
 }
 
 fn archive_data(server: &Server, output: &Path) {
-    simulate_reboot(server);
+    faults::simulate_reboot(server);
     archive(&home(server), "data", output);
 }

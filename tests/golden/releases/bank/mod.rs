@@ -7,7 +7,7 @@
 mod check;
 mod generate;
 
-use super::{CREATED_S, simulate_reboot};
+use super::CREATED_S;
 use crate::support::{
     Server, Settings,
     cluster::Cluster,
@@ -76,7 +76,7 @@ fn set_boot_time(servers: &[Server], minutes: i64) {
     let offset = fs::read(home(&servers[0]).join("clock-offset")).unwrap();
     for server in servers {
         fs::write(home(server).join("clock-offset"), &offset).unwrap();
-        simulate_reboot(server);
+        faults::simulate_reboot(server);
     }
 }
 
