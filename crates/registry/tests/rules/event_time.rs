@@ -38,6 +38,27 @@ fn timestamps_are_bounded_relative_to_the_clock() {
 }
 
 #[test]
+fn default_max_age_leaves_room_for_the_longest_window_in_the_ttl() {
+    for (ttl, window, allowed_us) in [
+        ("3 DAYS", "1d", DAY_US),
+        ("2 HOURS", "1h", 60 * MINUTE_US),
+        ("1 DAYS", "1d", 48 * MINUTE_US),
+        ("5 MINUTES", "5m", MINUTE_US),
+    ] {
+        let mut pack = pack_of(&[&format!("owner.things.within('{window}').size() > 0")]);
+        pack.files[0].1 = pack.files[0].1.replace("30 DAYS", ttl);
+        let mut database = running(&pack);
+        let mut send = |age_us: i64| {
+            database.now_us += MINUTE_US;
+            database.call("things", (1, Value::Timestamp(database.now_us - age_us), 1, 1, "k")).map(drop)
+        };
+
+        assert!(send(allowed_us).is_ok(), "{ttl}");
+        assert!(send(allowed_us + 1).unwrap_err().to_string().contains("max_age"), "{ttl}");
+    }
+}
+
+#[test]
 fn epoch_values_in_the_wrong_unit_are_rejected_in_every_mode() {
     for mode in ["event", "arrival", "replay"] {
         for per_second in [1, 1_000, 1_000_000_000] {

@@ -414,6 +414,7 @@ impl PolicyCompiler<'_> {
         routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);
         self.check_ttls(&policy);
+        self.limit_max_age(&mut policy);
         Some(policy)
     }
 

@@ -98,7 +98,7 @@ impl TimeBounds {
             }
             TimeMode::Event | TimeMode::Arrival if is_old => Err(ValueError::Invalid(format!(
                 "{} is more than {} behind the server's clock ({}); raise max_age in the policy's [event], \
-                 or set time_mode = \"replay\" to send historical events",
+                 and the TTL if needed, or set time_mode = \"replay\" to send historical events",
                 iso(at_us),
                 format_duration(self.max_age_us),
                 iso(now_us),
