@@ -23,7 +23,7 @@ pub(crate) type Stores<'s, 'a> = (&'s mut [&'a mut Store], Option<&'a Ring>);
 ///
 /// # Errors
 ///
-/// Fails if a directed procedure uses a key of another partition.
+/// Fails if a directed procedure uses a key of another partition, or any other one a key of another cell.
 #[inline]
 pub(crate) fn stores_for<'s, 'a>(
     tx: &'s mut AnyTx<'_, 'a>,
@@ -52,6 +52,10 @@ pub(crate) fn stores_for<'s, 'a>(
 
     tx.checkpoint().check_canceled();
     let ring = tx.ring();
+    if let Some(cell) = ring.cell() {
+        variables.check_cell(prepared, cell, tx.held_stores()[0].catalog())?;
+    }
+
     let held = tx.held();
     Ok(match variables.key_scopes(prepared, ring).fold(PartitionScope::Any, PartitionScope::and) {
         PartitionScope::One(id) if held.contains(id) || held.len() < HELD_PARTITIONS_MAX => {

@@ -367,9 +367,10 @@ impl Body {
         let mut environment = call.environment(&parameters, &mut watch);
         let mut size = ChangeSize::default();
         let mut bytes_left = RESULT_BYTES_MAX;
+        let is_in_cell = call.ring.is_some_and(|ring| ring.cell().is_some());
         for (header, prepared) in &self.statements {
             call.checkpoint.check_canceled();
-            let stores = if self.computes_keys {
+            let stores = if self.computes_keys || is_in_cell {
                 let variables = &mut Variables::new(parameters.len(), &mut environment);
                 placement::stores_for(&mut tx, self.kind, prepared, variables)?.0
             } else {

@@ -284,7 +284,11 @@ fn every_way_to_reach_a_foreign_key_names_its_owner() {
     let ddl = "CREATE TABLE notes (id BIGINT NOT NULL, card_id INTEGER NOT NULL, PRIMARY KEY (id));
         PARTITION TABLE notes ON COLUMN id;
         CREATE PROCEDURE Peek PARTITION ON TABLE cards COLUMN card_id
-          AS SELECT balance FROM cards WHERE card_id = ? + 0";
+          AS SELECT balance FROM cards WHERE card_id = ? + 0;
+        CREATE PROCEDURE Move PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+          UPDATE cards SET balance = balance - 1 WHERE card_id = ?;
+          UPDATE cards SET balance = balance + 1 WHERE card_id = ?;
+        END";
     server.post_ok("/api/v1/sql", &json!({ "sql": ddl }));
     let inserted =
         server.post_ok("/api/v1/sql", &json!({ "sql": format!("INSERT INTO notes VALUES (1, {local})") }));
@@ -304,6 +308,7 @@ fn every_way_to_reach_a_foreign_key_names_its_owner() {
         format!("UPDATE notes SET card_id = {foreign}"),
         format!("CALL RechargeCard({foreign}, 1, 1)"),
         format!("CALL Peek({foreign})"),
+        format!("CALL Move({local}, {foreign})"),
     ] {
         assert_contains(&server.http_sql(&sql).body, &referral);
         assert_contains(&postgres.query(&sql), &referral);

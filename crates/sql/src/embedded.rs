@@ -1,8 +1,8 @@
 //! SQL embedded in a procedural language: statements and expressions that read the language's variables.
 
 use crate::{
-    ChangeSize, Column, Datum, Environment, PartitionScope, Partitions, PlanBudget, Random, SqlType,
-    Statement, TokenRole, Usage,
+    ChangeSize, Column, Datum, Environment, PartitionScope, Partitions, PlanBudget, Random, SqlError,
+    SqlType, Statement, TokenRole, Usage,
     budget::{Budget, check_array},
     error::Result,
     execute::{Context, Flow, Frame, scan::partition_of},
@@ -14,7 +14,8 @@ use crate::{
 };
 use tollgate_scalar::Array;
 use tollgate_schema::{
-    catalog::{Catalog, TableKind},
+    catalog::{Catalog, TableId, TableKind},
+    cell::{self, CellMap},
     ring::Ring,
 };
 use tollgate_storage::Store;
@@ -106,6 +107,8 @@ pub struct Prepared {
     pub statement: Statement,
     /// The partition keys of all rows that it accesses. `None` stands for keys that are not known in advance.
     pub keys: Vec<Option<Expression>>,
+    /// The tables in which it looks up a partition key, each with that key.
+    lookups: Vec<(TableId, Expression)>,
     variables: Vec<Variable>,
 }
 
@@ -145,7 +148,9 @@ impl Prepared {
 
     /// Wraps a statement whose parameters are `variables`.
     fn from_statement(statement: Statement, variables: Vec<Variable>, catalog: &Catalog) -> Prepared {
-        Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables }
+        let keys = partition_keys(&statement, &variables, catalog);
+        let lookups = lookups(&statement, &variables);
+        Prepared { statement, keys, lookups, variables }
     }
 
     /// Returns the slots of the variables that are tokens, including those that the statement makes tokens.
@@ -234,6 +239,22 @@ fn partition_keys(
         extracted.push(None);
     }
     extracted
+}
+
+/// Computes [`Prepared::lookups`].
+fn lookups(statement: &Statement, variables: &[Variable]) -> Vec<(TableId, Expression)> {
+    let mut lookups = Vec::new();
+    let mut visit = |scan: &Scan| {
+        if let Placement::Key(key) = &scan.placement {
+            lookups.extend(Expression::extract(key, variables).map(|key| (scan.table, key)));
+        }
+    };
+
+    match statement {
+        Statement::Query(query) => visit_scans(&query.node, &mut visit),
+        Statement::Write(write) => write.visit_scans(&mut visit),
+    }
+    lookups
 }
 
 /// Returns the expressions whose values an INSERT stores in `cell`.
@@ -367,6 +388,21 @@ impl<'a> Variables<'a> {
             // The statement reports an error itself if it needs the key.
             None | Some(Err(_)) => PartitionScope::All,
         })
+    }
+
+    /// Fails if a statement looks up a key of another cell, for which it would silently find no rows.
+    pub fn check_cell(&mut self, prepared: &Prepared, map: &CellMap, catalog: &Catalog) -> Result<()> {
+        for (table, key) in &prepared.lookups {
+            let table = catalog.table(*table);
+            if cell::key_column(table, &map.ownership.key) == table.partition_column
+                && let Ok(key) = self.evaluate(key)
+                && let Err(wrong_cell) = map.check(&key.to_value())
+            {
+                let message = format!("a procedure cannot use the keys of several cells: {wrong_cell}");
+                return Err(SqlError::coded("0A000", message));
+            }
+        }
+        Ok(())
     }
 
     /// Runs a statement, appends the values of its rows to `cells`, and returns the number of rows that it
