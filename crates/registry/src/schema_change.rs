@@ -154,11 +154,12 @@ impl SchemaChange {
         Ok((change, warnings))
     }
 
-    /// Rejects a change that keeps the rules of other packs from working as written. `accepted_cuts` holds the
-    /// tables and policies that a `CUT WINDOWS OF` clause names.
+    /// Rejects a change that keeps the rules of other packs from working as written. `accepted_cuts` holds
+    /// the tables and policies that a `CUT WINDOWS OF` clause names.
     fn check_unchanged_packs(&self, accepted_cuts: &[(String, String)]) -> Result<(), SchemaChangeError> {
         mistakes::check_unchanged(&self.before, &self.after)?;
-        mistakes::check_ttls(&self.before, &self.after, accepted_cuts).map_err(SchemaChangeError::Declaration)
+        mistakes::check_ttls(&self.before, &self.after, accepted_cuts)
+            .map_err(|error| SchemaChangeError::Declaration(error.to_string()))
     }
 
     /// Plans a deployment of only the rules, as used by a rollback. Tables are left unchanged, because the

@@ -182,7 +182,8 @@ impl Analysis<'_> {
         })
     }
 
-    /// Evaluates an operator that is unknown if either operand is. `expected` returns its results in that case.
+    /// Evaluates an operator that is unknown if either operand is. `expected` returns its results in that
+    /// case.
     fn strict(&mut self, left: NodeId, right: NodeId, expected: impl Fn(Case, Case) -> Vec<bool>) -> Cases {
         combine(&self.cases(left), &self.cases(right), |left, right| match left.actual.and(right.actual) {
             Some(_) => INDEPENDENT.to_vec(),

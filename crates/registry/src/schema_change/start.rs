@@ -150,7 +150,8 @@ impl SchemaChange {
             let topics = TopicTransfer::apply(&before, registry.declared(), &mut after, is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;
             conflicts::check_mistakes(&change.after, |pack| has_new_rules(&before, pack))?;
-            mistakes::check_ttls(&before, &change.after, &[]).map_err(SchemaChangeError::Declaration)?;
+            mistakes::check_ttls(&before, &change.after, &[])
+                .map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
             topics.check(&change.after).map_err(|error| {
                 let hint = "To alter the existing topic, first start the server with its previous files";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))

@@ -88,13 +88,26 @@ pub fn check_unchanged(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result
     Ok(())
 }
 
+/// A TTL that would cut the windows of deployed rules.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the TTL of {table} would delete rows that deployed rules need:{reasons}\nTo accept that these rules miss \
+     events, run: {statement}"
+)]
+pub struct TtlTooShort {
+    table: String,
+    /// One line for each affected window.
+    reasons: String,
+    statement: String,
+}
+
 /// Rejects a TTL that is added, shortened or moved if it then deletes rows that a policy needs, unless
 /// `accepted` has the names of that table and policy. The error shows the statement that accepts it.
 pub fn check_ttls(
     before: &Catalog,
     after: &CompiledCatalog,
     accepted: &[(String, String)],
-) -> Result<(), String> {
+) -> Result<(), TtlTooShort> {
     let is_tightened = |cut: &TtlCut| {
         let table = after.table(cut.table);
         before.find(&table.name).is_none_or(|old| expires_sooner(before.table(old), table))
@@ -116,12 +129,7 @@ pub fn check_ttls(
     let reasons =
         of_table.take(FAULTS_MAX).map(|(cut, found)| format!("\n- {}: {}", cut.policy, found.message));
 
-    Err(format!(
-        "the TTL of {} would delete rows that deployed rules need:{}\nTo accept that these rules miss events, \
-         run: {statement}",
-        table.name,
-        String::from_iter(reasons)
-    ))
+    Err(TtlTooShort { table: table.name.clone(), reasons: reasons.collect(), statement })
 }
 
 /// Returns whether some rows may expire sooner in `new`.

@@ -81,7 +81,8 @@ impl Policy {
         )?)
     }
 
-    /// Returns the further ID of an event if `store` has such a decision of this policy, and otherwise `first`.
+    /// Returns the further ID of an event if `store` has such a decision of this policy, and otherwise
+    /// `first`.
     pub(super) fn own_decision_id(&self, store: &Store, first: DecisionId) -> DecisionId {
         let further = self.shares_event_ids().then(|| self.further_decision_id(&first));
         further.filter(|id| self.decision_row(store, id).is_some()).unwrap_or(first)
