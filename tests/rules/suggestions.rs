@@ -156,3 +156,20 @@ fn rules_from_a_dataset_rank_its_later_fraud() {
             >= 0.72
     );
 }
+
+#[test]
+fn suggestions_fit_the_ttl() {
+    let workspace = Workspace::new();
+    let schema = "CREATE TABLE pays (payment_id TEXT NOT NULL, created_at TIMESTAMP NOT NULL, terminal_id TEXT NOT NULL,
+            amount DECIMAL, is_fraud BOOLEAN) USING TTL 7 DAYS ON COLUMN created_at;
+        PARTITION TABLE pays ON COLUMN terminal_id;
+        CREATE INDEX pays_in_order ON pays (terminal_id, created_at);";
+    let policy = "policy = 'pay'
+        event = { table = 'pays', time = 'created_at', id = 'payment_id', label = 'is_fraud' }
+        entities = { terminal = 'terminal_id' }
+        otherwise = { action = 'PASS' }";
+    super::write_pack(workspace.0.path(), "shop", &[("schema.sql", schema), ("pay.toml", policy)]);
+
+    let (suggested, _) = workspace.rules("suggest shop --events pays.csv --label-delay 1d");
+    assert!(suggested.contains("terminal_frauds_7d") && !suggested.contains("30d"), "{suggested}");
+}
