@@ -89,6 +89,40 @@ fn keys_survive_changes_of_partitioning() {
 }
 
 #[test]
+fn retry_is_recognized_after_a_deployment_adds_a_field() {
+    const POLICY: &str = "policy = 'pay'
+        event = { table = 'pays', time = 'at' }
+        entities = { payer = 'who' }
+        http = { path = '/pay' }
+        otherwise = { action = 'APPROVE' }
+        rule = [{ name = 'again', when = 'payer.pays.size() > 0', action = 'REJECT' }]";
+
+    let server = Server::start();
+    let deploy = |columns: &str| {
+        let schema = format!(
+            "CREATE TABLE pays (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, cents BIGINT{columns});
+             PARTITION TABLE pays ON COLUMN who;
+             CREATE INDEX pays_by_payer ON pays (who, at);"
+        );
+        server
+            .post_ok("/api/v1/packs/shop", &json!({ "files": { "schema.sql": schema, "pay.toml": POLICY } }));
+    };
+    let pay = |body: Json| {
+        let headers = "Content-Type: application/json\r\nIdempotency-Key: once";
+        let reply = http::post_with(server.http, "/pay", headers, &body.to_string()).unwrap();
+        (reply.status, reply.json()["action"].take())
+    };
+
+    deploy("");
+    assert_eq!(pay(json!({ "who": 1, "cents": 5 })), (200, json!("APPROVE")));
+
+    deploy(", note VARCHAR(9), tip BIGINT DEFAULT 0");
+    assert_eq!(pay(json!({ "who": 1, "cents": 5 })), (200, json!("APPROVE")));
+    assert_eq!(pay(json!({ "who": 1, "cents": 5, "note": "x" })).0, 422);
+    assert_eq!(pay(json!({ "who": 1 })).0, 422);
+}
+
+#[test]
 fn keys_on_disk_survive_a_kill_a_new_token_key_and_a_restore() {
     const NO_KEY: &str = "# no key";
     const KEY: &str = "token_key_command = 'printf %040d 1'";

@@ -17,7 +17,12 @@ use crate::{call::PartitionId, failure::Failure};
 use ring::digest::{Context, SHA256};
 use tollgate_procedures::builtin::{self, SESSIONS, replies, tables::TollgateRepliesRef};
 use tollgate_rules::formats::tokens::TokenKey;
-use tollgate_schema::{catalog::TableId, codec::frame, ring::Ring, value::Value};
+use tollgate_schema::{
+    catalog::TableId,
+    codec::{ParamReader, RawParam, frame},
+    ring::Ring,
+    value::Value,
+};
 use tollgate_storage::{
     Store,
     dynamic::{self, DynamicError},
@@ -30,6 +35,9 @@ pub const REUSED: &str = "the idempotency key was already used with different pa
 
 /// The size of the stored part of a hash.
 const HASH_BYTES: usize = 16;
+
+/// The number of parameters that a procedure can gain between a call and its retry. Each costs a lookup.
+const ADDED_PARAMETERS_MAX: usize = 32;
 
 /// The result of looking up an idempotency key.
 #[derive(Debug, PartialEq, Eq)]
@@ -266,6 +274,25 @@ impl TablesInUse {
 /// Hashes a parameter set.
 pub(crate) fn digest(parameters: &[u8]) -> i64 {
     non_negative(&sha256(&[parameters]))
+}
+
+/// Returns the digests that a call had before its procedure got the last parameters, to which it gives no
+/// value.
+pub(crate) fn earlier_digests(parameters: &[u8]) -> Vec<i64> {
+    let Ok(mut reader) = ParamReader::new(parameters) else { return Vec::new() };
+    let values = reader.rest();
+    let mut prefixes = Vec::new();
+
+    for count in (0..=u16::MAX).take(reader.total()) {
+        let prefix = &values[..values.len() - reader.rest().len()];
+        match reader.next() {
+            Some(Ok(RawParam::Null | RawParam::Omitted)) => prefixes.push((count, prefix)),
+            _ => prefixes.clear(),
+        }
+    }
+
+    let recent = prefixes.into_iter().rev().take(ADDED_PARAMETERS_MAX);
+    recent.map(|(count, prefix)| non_negative(&sha256(&[&count.to_be_bytes(), prefix]))).collect()
 }
 
 /// Shortens a hash to a value that never equals the NULL sentinel.

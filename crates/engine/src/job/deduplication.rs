@@ -118,21 +118,29 @@ impl Job {
             return Err("the leader is still starting; please try again".to_string());
         }
 
-        let state = DiskError::catch(|| {
+        let mut search = |call: KeyedCall<'_>| {
             let mut state = KeyState::Unused;
 
             // Sessions come first, because the release that writes them runs a declined call again.
             if tables.sessions {
-                for id in key.call.destination.map_or(request.scope.set, PartitionSet::one).iter() {
-                    state = state.or_else(|| sessions::find(self.partition(id).store(), &key.call, key.text));
+                for id in call.destination.map_or(request.scope.set, PartitionSet::one).iter() {
+                    state = state.or_else(|| sessions::find(self.partition(id).store(), &call, key.text));
                 }
             }
             if let Some(hash) = key.earlier.filter(|_| tables.plain) {
                 let id = hash.partition(&self.ring);
-                state = state.or_else(|| KeyedCall { hash, ..key.call }.find(self.partition(id).store()));
+                state = state.or_else(|| KeyedCall { hash, ..call }.find(self.partition(id).store()));
             }
 
-            state.or_else(|| key.call.find(self.partition(key.home).store()))
+            state.or_else(|| call.find(self.partition(key.home).store()))
+        };
+
+        let state = DiskError::catch(|| match search(key.call) {
+            KeyState::Conflict => idempotency::earlier_digests(request.parameters())
+                .into_iter()
+                .map(|parameters| KeyedCall { parameters, ..key.call })
+                .fold(KeyState::Conflict, |state, call| state.or_else(|| search(call))),
+            state => state,
         });
 
         for &id in &request.scope.ids {
