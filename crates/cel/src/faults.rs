@@ -6,7 +6,7 @@
 
 use crate::{
     Observations, Program, budget,
-    code::{Dependency, Node, NodeId, reachable},
+    code::{Code, Dependency, Node, NodeId, reachable},
     compiler::ExpressionId,
     evaluate::Scope,
     scalar::Scalar,
@@ -102,14 +102,42 @@ impl Program {
     /// entities to which it applies `given`.
     pub fn fields_tested(&self, keys: &[usize]) -> BTreeSet<usize> {
         let code = self.code();
+        let variable = variable_of(code);
         let field = |node| match *code.node(node) {
-            Node::Given(operand) if let Node::Variable(field) = *code.node(operand) => {
-                Some(usize::from(field))
+            // A BOOLEAN field is compiled to a comparison of its stored integer.
+            Node::Given(operand) if let Node::CompareIntegers(_, stored, _) = *code.node(operand) => {
+                variable(stored)
             }
+            Node::Given(operand) => variable(operand),
             Node::Known(entity) => Some(keys[usize::from(entity)]),
             _ => None,
         };
         code.ids().filter_map(field).collect()
+    }
+
+    /// Returns the fields that share an arithmetic operation with one of `fields`, which has no result
+    /// without them.
+    pub fn fields_combined_with(&self, fields: &BTreeSet<usize>) -> BTreeSet<usize> {
+        let code = self.code();
+        let operands = |operation| {
+            let parts = reachable(vec![operation], |node, pending| {
+                if !matches!(code.node(node), Node::Conditional(..)) {
+                    code.visit_parts(node, |part| pending.push(part));
+                }
+            });
+            BTreeSet::from_iter(parts.into_iter().filter_map(variable_of(code)))
+        };
+
+        let operations = code.ids().filter(|node| matches!(code.node(*node), Node::Arithmetic(..)));
+        operations.map(operands).filter(|operands| !operands.is_disjoint(fields)).flatten().collect()
+    }
+}
+
+/// Returns a function that gives the field of a node that is nothing else.
+fn variable_of(code: &Code) -> impl Fn(NodeId) -> Option<usize> {
+    |node| match *code.node(node) {
+        Node::Variable(field) => Some(usize::from(field)),
+        _ => None,
     }
 }
 

@@ -93,6 +93,17 @@ fn listed_or_tested_fields_are_optional_but_the_amount_must_be_listed() {
 }
 
 #[test]
+fn test_in_another_rule_does_not_make_a_part_of_the_amount_optional() {
+    let rest = "action = 'REJECT'\n\
+                [[rule]]\nname = 'gold'\nwhen = 'given(currency) && currency == \"XAU\"'\naction = 'REVIEW'";
+    let mut harness = Harness::new(&pack("", &format!("{CONVERTED} > 500"), rest));
+    assert_eq!(pay(&mut harness, "a", Some(9_000_000), [None, None]), unevaluated("currency is missing"));
+
+    let mut harness = Harness::new(&pack("", "cents > 500 && currency != 'EUR'", rest));
+    assert_eq!(pay(&mut harness, "a", Some(600), [None, None]), "APPROVE []");
+}
+
+#[test]
 fn fault_adds_points_and_gives_a_formula_the_highest_score() {
     let levels = "[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'APPROVE'\n\
                   [[level]]\nfrom = 50\nlevel = 'HIGH'\naction = 'REJECT'";

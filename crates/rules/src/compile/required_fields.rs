@@ -2,6 +2,7 @@
 
 use super::PolicyCompiler;
 use crate::model::{EntityPath, EventTable, Feature, Rule, Scoring};
+use std::collections::BTreeSet;
 use tollgate_cel::{Program, RequiredFields};
 use tollgate_schema::types::Type;
 
@@ -25,12 +26,13 @@ impl PolicyCompiler<'_> {
         let deciding = program.fields_read(rules.iter().map(|rule| rule.condition).chain(formula), &keys);
         let described = program.fields_read(features.iter().map(|feature| feature.expression), &keys);
         let tested = program.fields_tested(&keys);
+        let amount_parts = amount_parts(event, program);
 
-        // A rule that tests for a field expects events without it. That is not enough for the amount, whose
-        // absence would switch off every limit.
+        // A rule that tests for a field expects events without it. That is not enough for a part of the
+        // amount, whose absence would switch off a limit.
         let is_optional = |slot: usize| {
             definition.optional_fields.iter().any(|name| name.get_ref().eq_ignore_ascii_case(&names[slot]))
-                || slot < columns && Some(slot) != event.money && tested.contains(&slot)
+                || slot < columns && !amount_parts.contains(&slot) && tested.contains(&slot)
         };
 
         let mut is_required = vec![false; names.len()];
@@ -76,6 +78,20 @@ impl PolicyCompiler<'_> {
 
         Some(required)
     }
+}
+
+/// Returns the slots of the amount, and of the fields that are calculated with it, such as a tip or the
+/// currency by which a rate is looked up.
+fn amount_parts(event: &EventTable, program: &Program) -> BTreeSet<usize> {
+    let mut parts = BTreeSet::from_iter(event.money);
+    for assignment in event.inputs.iter().flat_map(|inputs| &inputs.assignments) {
+        let slots = || assignment.formula.variables.iter().copied().chain([assignment.slot]);
+        if slots().any(|slot| parts.contains(&slot)) {
+            parts.extend(slots());
+        }
+    }
+
+    &program.fields_combined_with(&parts) | &parts
 }
 
 /// Returns the name of the column or source field in each slot of the computed inputs.
