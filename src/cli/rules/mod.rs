@@ -162,6 +162,10 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
             ))?;
         }
 
+        if let Some(max_age) = policy.event.lowered_max_age() {
+            print_line(&format!("{} rejects events that are more than {max_age} late", policy.id.name))?;
+        }
+
         if policy.stores_decisions() {
             let plan = match BatchPlan::new(policy, registry.catalog(), false) {
                 Ok(plan) => plan.to_string(),

@@ -115,7 +115,10 @@ pub(super) fn verification(result: &BacktestResult) -> String {
     let sections = result.policies.iter().map(|policy| {
         let cause = match policy.differing {
             0 => "",
-            _ => "This usually means that rows were added, changed or deleted outside the policy.\n",
+            _ => {
+                "This usually means that rows were added, changed or deleted outside the policy, or that an \
+                 earlier release made the decisions.\n"
+            }
         };
 
         format!(

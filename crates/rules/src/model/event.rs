@@ -132,6 +132,14 @@ impl EventTable {
         self.is_time_given && self.time_bounds.mode != TimeMode::Arrival
     }
 
+    /// Returns the policy's `max_age` as text, if it is less than the usual day.
+    pub fn lowered_max_age(&self) -> Option<String> {
+        let TimeBounds { mode, max_age_us, .. } = self.time_bounds;
+        let is_lowered = max_age_us < TimeBounds::default().max_age_us;
+        (self.is_time_given && mode == TimeMode::Event && is_lowered)
+            .then(|| tollgate_cel::format_duration(max_age_us))
+    }
+
     /// Returns the indexes of the values that two copies of a historical event have in common. Values that
     /// default to the clock or are derived from other stored values can differ.
     pub fn identifying_values(&self) -> impl Iterator<Item = usize> {
