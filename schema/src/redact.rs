@@ -287,8 +287,8 @@ mod tests {
         // Keys, names and documents must not change. The audit log redacts its entries before it hashes them.
         const VERBATIM: &str = "ACTION CASE_ID CHANGES CONFIGS CONTENT COUNTERPART CURRENCY CUSTOMER DDL \
             ENTITY ENTITY_KEY ENTRY EVENT_ID FIELD GUARDS HOLDER KIND LEDGER METADATA MISSING NAME ORIGIN \
-            PACK PARTITIONS PAYLOAD POLICY REVIEWER RULE_NAME RULE_NAMES RULES SEVERITY STATE SUBJECT \
-            USER_NAME VERDICT WEBHOOK";
+            PACK PARTITIONS PAYLOAD POLICY PROCEDURE_NAME REVIEWER RULE_NAME RULE_NAMES RULES SEVERITY STATE \
+            SUBJECT USER_NAME VERDICT WEBHOOK";
 
         for table in ddl::parse(include_str!("../builtin.sql")).unwrap().tables {
             for (position, column) in table.columns.iter().enumerate() {

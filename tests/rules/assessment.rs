@@ -103,6 +103,12 @@ fn http_responses_match_the_published_service() {
         assert_eq!(reply.expect("a response").status, 200);
     }
 
+    // The published service counts all payments without a user as those of one user.
+    let any_request = random_request(USERS, &mut |_| 2);
+    let anonymous = Request { user_id: String::new(), ..any_request };
+    let reply = http::post_json(server.http, "/api/v1/risk/assess", &anonymous.body()).expect("a response");
+    assert_eq!((reply.status, &reply.json()["error"]["parameter"]), (422, &json!("user_id")));
+
     let send_requests = |seed| {
         let mut random = SmallRng::seed_from_u64(seed);
         let requests: Vec<Request> =

@@ -183,7 +183,7 @@ const VISITS: &str = "
 const VISIT: &str = r#"
     policy = "visit"
     procedure = "Visit"
-    event = { table = "visits", time = "at", id = "id", history = "visits" }
+    event = { table = "visits", time = "at", id = "id", history = "visits", optional_fields = ["device_id"] }
     entities = { guest = "who", device = { column = "device_id", read = "strict" } }
     kafka = { topic = "visits", record = { who = "who", id = "id", device_id = "device_id" } }
     lists = { shared = "device_id" }
@@ -249,7 +249,7 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     assert_eq!(count(&server, "who > 102 AND action = 'BLOCK'"), Some(2));
     assert_eq!(count(&server, "who > 102 AND action = 'ACCEPT'"), Some(2));
 
-    // An empty string is never added to a list, so the explanation must not claim that it was.
+    // An empty key identifies no device, so these guests do not share one.
     deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
     produce_visits(&server, &[visit(107, ""), visit(108, "")]);
     let explanation =
@@ -257,7 +257,7 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     let listed = explanation("v1");
     let empty = explanation("v108");
     assert!(listed.contains("second adds this device_id to list shared"), "{listed}");
-    assert!(empty.contains("REVIEW: second.") && !empty.contains("to list"), "{empty}");
+    assert!(empty.contains(r#""sentence":"ACCEPT"#) && !empty.contains("to list"), "{empty}");
 }
 
 const COUNTED_VISIT: &str = r#"

@@ -74,7 +74,8 @@ fn new_pack_learns_rules_that_hold_on_later_events() {
     assert!(warnings.contains("status has the value \"Charged back\""), "{warnings}");
 
     let policy = fs::read_to_string(workspace.0.path().join("shop/events.toml")).unwrap();
-    assert!(["note", "status", "gender"].iter().all(|column| !policy.contains(column)), "{policy}");
+    let logic = policy.replace("optional_fields = [\"note\"]", "");
+    assert!(["note", "status", "gender"].iter().all(|column| !logic.contains(column)), "{policy}");
     assert!(workspace.accuracy().iter().all(|value| *value > 0.85), "{:?} {policy}", workspace.accuracy());
     workspace.rules("test shop");
 }

@@ -123,7 +123,7 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
         post_as_admin(
             &server,
             "refunds",
-            json!({ "id": id, "buyer": number, "phone": "p", "store": "mall", "at": at }),
+            json!({ "id": id, "buyer": number, "phone": "p", "store": "mall", "cents": 1, "at": at }),
         );
     }
 

@@ -190,7 +190,6 @@ const CENTS: [i64; 15] = [
 pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request {
     let user_id = match below(40) {
         0 => BLOCKED_USER.to_string(),
-        1 => String::new(),
         _ => format!("u{}", below(users)),
     };
 

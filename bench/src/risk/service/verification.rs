@@ -81,7 +81,6 @@ fn round_robin_requests(seed: u64, count: usize) -> Vec<Request> {
     let request = |number: usize| {
         let user_id = match number % users {
             0 => BLOCKED_USER.to_owned(),
-            1 => String::new(),
             user => format!("user{user}"),
         };
         Request { user_id, ..random_request(1, &mut below) }

@@ -19,7 +19,7 @@ const SCHEMA: &str = "CREATE TABLE payments (customer_id BIGINT NOT NULL, cents 
     CREATE INDEX payments_of_customer ON payments (customer_id, at);";
 
 const POLICY: &str = r#"policy = "Pay"
-event = { table = "payments", time = "at", optional_fields = ["cents", "drift", "country"] }
+event = { table = "payments", time = "at", optional_fields = ['drift', 'cents', 'country'] }
 entities = { customer = "customer_id" }
 otherwise = { action = "PASS" }
 let = { past = 'customer.payments.within("30d")' }
@@ -232,7 +232,7 @@ fn zoo_pack(file: &str, options: &str) -> PackDef {
         "{}let.amount = 'paid'\n[models.fraud]\nfile = '{file}'\n{options}\n{}\
          [[rule]]\nname = 'later'\nafter = '1h'\nwhen = 'paid > 9'\ntag = ['watched']\n\
          [tags.watched]\nof = 'customer'\nlasts = '1d'",
-        &POLICY[..POLICY.find("let =").unwrap()],
+        POLICY[..POLICY.find("let =").unwrap()].replace("'cents'", "'paid'"),
         &POLICY[POLICY.find("[[rule]]").unwrap()..]
     );
 
