@@ -17,7 +17,12 @@ const SCHEMA = `
 const POLICY = `
   policy = "orders"
   procedure = "Order"
-  event = { table = "orders", time = "at", id = "id", label = "label", currency_column = "code" }
+  event.table = "orders"
+  event.time = "at"
+  event.id = "id"
+  event.label = "label"
+  event.currency_column = "code"
+  event.optional_fields = ["age"]
   entities = { user = "buyer" }
   http = { path = "/api/v1/orders" }
   score = {}
