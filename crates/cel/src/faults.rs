@@ -115,6 +115,16 @@ impl Program {
         code.ids().filter_map(field).collect()
     }
 
+    /// Returns the fields to which any expression applies `!given`.
+    pub fn fields_tested_for_absence(&self) -> BTreeSet<usize> {
+        let code = self.code();
+        let operand = |node| match *code.node(node) {
+            Node::Not(test) if let Node::Given(operand) = *code.node(test) => Some(operand),
+            _ => None,
+        };
+        code.ids().filter_map(operand).filter_map(variable_of(code)).collect()
+    }
+
     /// Returns the fields that share an arithmetic operation with one of `fields`, which has no result
     /// without them.
     pub fn fields_combined_with(&self, fields: &BTreeSet<usize>) -> BTreeSet<usize> {

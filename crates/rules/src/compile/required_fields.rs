@@ -83,15 +83,26 @@ impl PolicyCompiler<'_> {
 /// Returns the slots of the amount, and of the fields that are calculated with it, such as a tip or the
 /// currency by which a rate is looked up.
 fn amount_parts(event: &EventTable, program: &Program) -> BTreeSet<usize> {
+    let assignments = || event.inputs.iter().flat_map(|inputs| &inputs.assignments);
     let mut parts = BTreeSet::from_iter(event.money);
-    for assignment in event.inputs.iter().flat_map(|inputs| &inputs.assignments) {
+    for assignment in assignments() {
         let slots = || assignment.formula.variables.iter().copied().chain([assignment.slot]);
         if slots().any(|slot| parts.contains(&slot)) {
             parts.extend(slots());
         }
     }
 
-    &program.fields_combined_with(&parts) | &parts
+    parts.extend(program.fields_combined_with(&parts));
+
+    // A rule for a failed conversion could never run if the event were rejected first.
+    let handled = program.fields_tested_for_absence();
+    for assignment in assignments().filter(|assignment| Some(assignment.slot) != event.money) {
+        if handled.contains(&assignment.slot) {
+            parts.remove(&assignment.slot);
+        }
+    }
+
+    parts
 }
 
 /// Returns the name of the column or source field in each slot of the computed inputs.
