@@ -205,7 +205,10 @@ fn compile_sql(
     procedure.read_only = read_only;
     procedure.personal_reads = Some(personal_reads);
 
-    let (Some(clause), Kind::Multi) = (&declaration.partition, kind) else { return Ok(procedure) };
+    let Some(clause) = &declaration.partition else { return Ok(procedure) };
+    if kind != Kind::Multi {
+        return Ok(procedure);
+    }
 
     // Locking the partitions of all key parameters at once saves a restart for each.
     let is_key = |position: &usize| is_key_type(procedure.parameters[*position].column_type);
