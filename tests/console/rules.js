@@ -168,11 +168,12 @@ const checks = {
   async "a condition is completed and its errors are underlined"() {
     const { page, close } = await openRules("/wallet?rule=regular&draft=completion");
     const condition = editor(page, "Condition");
-    await condition.fill("wallet.trst > 1");
+    await write(page, condition, "wallet.trst > 1");
     assert.equal(await page.locator(".cm-lintRange-error").textContent(), "trst");
     await button(page, "Save to draft").click();
     await shown(page, /not saved.*did you mean trust/);
-    await condition.clear();
+    await condition.press("Control+a");
+    await condition.press("Backspace");
     for (const [typed, suggestion] of [
       ["wallet.sp", "spends"],
       [".wit", "within"],
@@ -226,7 +227,7 @@ const checks = {
 
   async "a stale draft is merged with the other deployment"() {
     const { page, close } = await openRules("/wallet?rule=regular");
-    await editor(page, "Condition").fill("cents >= 2000");
+    await write(page, editor(page, "Condition"), "cents >= 2000");
     await saveRule(page, "regular");
     const { files } = await activePack("wallet");
     const theirs = files["spends.toml"].replace("heat = 70", "heat = 60");

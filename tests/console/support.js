@@ -113,7 +113,7 @@ async function press(page, locator) {
   await page.keyboard.press("Enter");
 }
 
-/** Replaces the contents of a field by keyboard. */
+/** Replaces the contents of a field by keyboard. In a code editor, `fill` can lose its selection. */
 async function write(page, locator, text) {
   await tabTo(page, locator);
   await page.keyboard.press("Control+a");
