@@ -133,6 +133,21 @@ fn backlog_is_decided_in_time_order_and_does_not_expire_early() {
 }
 
 #[test]
+fn event_whose_windows_had_expired_when_it_was_queued_is_a_dead_letter() {
+    // The TTL of two hours leaves room for an event of the one-hour window to be an hour late.
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    let queued_ms = now_ms() - 5 * HOUR_MS;
+    setup.send("pays", 0, queued_ms, ("", payment(1, 1, 1, queued_ms - HOUR_MS)));
+    setup.send("pays", 0, queued_ms, ("", payment(2, 1, 1, queued_ms - HOUR_MS - 1)));
+    setup.source.flush();
+
+    setup.start();
+    assert_eq!(wait_for_offsets(&setup.server, "pays", 2)["dead_letters"], 1);
+    let letters = format!("{:?}", dead_letters(&setup.server, "pays"));
+    assert!(letters.contains("more than 1h behind the record"), "{letters}");
+}
+
+#[test]
 fn arrival_time_is_that_of_the_record() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     let queued_ms = now_ms() - HOUR_MS;

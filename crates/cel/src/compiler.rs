@@ -1,7 +1,7 @@
 //! The compiler's entry point, which turns expression source into a `Program`.
 
 use crate::{
-    check::Checker,
+    check::{Checker, CompleteSums},
     code::{ModelCall, NodeId, Origin, Subexpression},
     error::ExpressionError,
     names::Names,
@@ -13,6 +13,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_models::{InputKind, Scorer};
+use tollgate_schema::catalog::TableId;
 
 /// The ID of an expression in a [`Program`]. IDs are assigned in compilation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -156,6 +157,18 @@ impl Compiler<'_> {
     pub fn cover_later_events(&mut self, time_field: usize) {
         debug_assert!(self.checker.texts.is_empty(), "ages are compiled differently for such windows");
         self.checker.builder.code.late_time_field = Some(time_field as u16);
+    }
+
+    /// Leaves a sum without a value if a lookup fails for one of its rows. By default, it skips the row.
+    /// `action` is the table and column in which events record their action. Call this before compiling
+    /// anything.
+    pub fn require_complete_sums(&mut self, action: Option<(TableId, usize)>) {
+        self.checker.complete_sums = Some(CompleteSums { action });
+    }
+
+    /// Sets the actions of the events that a [complete sum](Compiler::require_complete_sums) may skip.
+    pub fn set_rejections(&mut self, actions: Vec<String>) {
+        self.checker.builder.code.rejections = actions;
     }
 
     /// Builds the program, including its query plan and rule index.

@@ -26,6 +26,8 @@ pub enum NoValue {
     /// An event field, or a value derived from the event, is missing. This propagates to all dependent
     /// expressions.
     Event,
+    /// A lookup fails for a row of a sum. This propagates like a missing event value.
+    Unlisted,
     /// An aggregate needs more rows than the scan limit allows. This propagates like an overflow.
     ScanLimit,
     /// A number overflows its type. This propagates to all dependent expressions, whichever row caused it.

@@ -6,14 +6,13 @@
 
 use crate::{
     Observations, Program, budget,
-    code::{Code, Dependency, Node, NodeId, reachable},
+    code::{Dependency, Node, NodeId, reachable},
     compiler::ExpressionId,
-    evaluate::Scope,
+    evaluate::{NoValue, Scope},
     scalar::Scalar,
     signatures::{Family, Function},
     syntax::Operator,
 };
-use std::collections::BTreeSet;
 use tollgate_schema::value::Value;
 
 /// The fields that an event must have if an expression needs them.
@@ -47,7 +46,7 @@ pub fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// The part of an event that keeps an expression from having a value.
+/// The part of an event that keeps an expression from having a value. Only a sum can fail on an earlier event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("{name} is missing")]
@@ -55,6 +54,9 @@ pub enum Fault {
     /// The operation with this source text is undefined for the event's values.
     #[error("{0} has no value")]
     Undefined(String),
+    /// The sum with this source text would be too low.
+    #[error("a lookup fails for an earlier event in {0}")]
+    Unlisted(String),
 }
 
 impl Program {
@@ -76,79 +78,6 @@ impl Program {
         let analysis = Analysis { program: self, scope: self.scope(event, at_us, observations), required };
         if analysis.has_value(root) { None } else { analysis.fault(root, Some(true)) }
     }
-
-    /// Returns the fields that conditions or values depend on, including the keys of the entities that they
-    /// read. `keys` holds the key field of each entity.
-    pub fn fields_read(&self, ids: impl Iterator<Item = ExpressionId>, keys: &[usize]) -> BTreeSet<usize> {
-        let code = self.code();
-        let nodes =
-            reachable(ids.map(|id| self.root(id)).collect(), |node, pending| match *code.node(node) {
-                Node::Observed(query) => pending.push(code.queries[usize::from(query)]),
-                _ => code.visit_parts(node, |part| pending.push(part)),
-            });
-
-        let field = |node| match *code.node(node) {
-            Node::Variable(field) => Some(usize::from(field)),
-            Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => {
-                Some(keys[usize::from(entity)])
-            }
-            Node::Aggregate(index) => Some(keys[usize::from(code.aggregates[index as usize].entity)]),
-            _ => None,
-        };
-        nodes.into_iter().filter_map(field).collect()
-    }
-
-    /// Returns the fields to which any expression applies `given` or `coalesce`, including the keys of the
-    /// entities to which it applies `given`.
-    pub fn fields_tested(&self, keys: &[usize]) -> BTreeSet<usize> {
-        let code = self.code();
-        let variable = variable_of(code);
-        let field = |node| match *code.node(node) {
-            // A BOOLEAN field is compiled to a comparison of its stored integer.
-            Node::Given(operand) if let Node::CompareIntegers(_, stored, _) = *code.node(operand) => {
-                variable(stored)
-            }
-            Node::Given(operand) => variable(operand),
-            Node::Known(entity) => Some(keys[usize::from(entity)]),
-            _ => None,
-        };
-        code.ids().filter_map(field).collect()
-    }
-
-    /// Returns the fields to which any expression applies `!given`.
-    pub fn fields_tested_for_absence(&self) -> BTreeSet<usize> {
-        let code = self.code();
-        let operand = |node| match *code.node(node) {
-            Node::Not(test) if let Node::Given(operand) = *code.node(test) => Some(operand),
-            _ => None,
-        };
-        code.ids().filter_map(operand).filter_map(variable_of(code)).collect()
-    }
-
-    /// Returns the fields that share an arithmetic operation with one of `fields`, which has no result
-    /// without them.
-    pub fn fields_combined_with(&self, fields: &BTreeSet<usize>) -> BTreeSet<usize> {
-        let code = self.code();
-        let operands = |operation| {
-            let parts = reachable(vec![operation], |node, pending| {
-                if !matches!(code.node(node), Node::Conditional(..)) {
-                    code.visit_parts(node, |part| pending.push(part));
-                }
-            });
-            BTreeSet::from_iter(parts.into_iter().filter_map(variable_of(code)))
-        };
-
-        let operations = code.ids().filter(|node| matches!(code.node(*node), Node::Arithmetic(..)));
-        operations.map(operands).filter(|operands| !operands.is_disjoint(fields)).flatten().collect()
-    }
-}
-
-/// Returns a function that gives the field of a node that is nothing else.
-fn variable_of(code: &Code) -> impl Fn(NodeId) -> Option<usize> {
-    |node| match *code.node(node) {
-        Node::Variable(field) => Some(usize::from(field)),
-        _ => None,
-    }
 }
 
 struct Analysis<'a> {
@@ -169,6 +98,9 @@ impl Analysis<'_> {
         let code = self.scope.code;
         match *code.node(id) {
             Node::Variable(field) => self.missing_field(field.into()),
+            Node::Observed(_) if self.scope.scalar(id) == Err(NoValue::Unlisted) => {
+                Some(Fault::Unlisted(self.program.source_text(code.info(id).origin)))
+            }
             Node::Observed(query) => self.fault(code.queries[usize::from(query)], wanted),
             Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => self.missing_key(entity),
             Node::Aggregate(index) => self.aggregate_fault(id, code.aggregates[index as usize].entity),

@@ -35,6 +35,7 @@ mod lookup;
 mod moments;
 mod names;
 mod nearest;
+mod needed_fields;
 mod network;
 mod observations;
 mod observed;

@@ -12,6 +12,7 @@ pub(crate) enum Family {
     Keys,
     Powers,
     Geo,
+    Summands,
 }
 
 /// The type of a function parameter.
@@ -59,6 +60,7 @@ macro_rules! functions {
             Truncate,
             JoinKey,
             Lookup,
+            Summand,
             $($($function,)*)*
         }
 
@@ -77,6 +79,7 @@ macro_rules! functions {
                 match self {
                     $($(Function::$function)|* => Family::$family,)*
                     Function::JoinKey | Function::Lookup => Family::Keys,
+                    Function::Summand => Family::Summands,
                     _ => Family::Numbers,
                 }
             }

@@ -13,6 +13,7 @@ use crate::{
     observed::Observed,
     scalar::Kind,
     scan::HistoryScan,
+    signatures::Function,
 };
 use ring::digest::{self, SHA256};
 use rustc_hash::FxHashMap;
@@ -493,6 +494,7 @@ impl<'a> Signatures<'a> {
             Node::Compare(operator, ..)
             | Node::CompareIntegers(operator, ..)
             | Node::Arithmetic(operator, ..) => operator,
+            Node::Call(Function::Summand, _) => &code.rejections,
             Node::Call(function, _) => function,
             Node::Resource(resource) => &code.resources[usize::from(*resource)],
             _ => return None,

@@ -8,13 +8,17 @@
 //! - Reviews, then decisions with their labels, and then decision IDs follow the events. None of them
 //!   passes the time that its predecessor has reached.
 //! - Events expire by the clock of the slowest import from Kafka, if that is behind.
+//! - Rows outlive their TTL if the windows of late events can reach them.
 
 #[cfg(test)]
 mod decision_tests;
 
 use crate::idempotency::sessions;
 use tollgate_procedures::builtin::{self, exports, imports, lake, replies};
-use tollgate_rules::runtime::{cases, notifications, retention};
+use tollgate_rules::{
+    model::Policies,
+    runtime::{cases, notifications, retention},
+};
 use tollgate_schema::{
     catalog::{Catalog, JOURNAL_STREAM, TableId, TableKind, Ttl},
     decision_tables::{self, DecisionTable},
@@ -133,6 +137,8 @@ struct TtlTable {
     waits_for_imports: bool,
     /// The time by which expiry trails the slowest import, for the sake of late records.
     import_margin_us: i64,
+    /// The time by which rows outlive the TTL, for the sake of late events.
+    delay_us: i64,
     /// The event table, if this is one of its decision tables.
     events: Option<TableId>,
     /// The labels, if this table holds decisions.
@@ -187,6 +193,14 @@ impl Expiry {
             if let Some(previous) = before.tables.iter().find(|previous| previous.table == expiring.table) {
                 expiring.expired = previous.expired;
             }
+        }
+    }
+
+    /// Retains the rows that the late events of `policies` need.
+    pub(crate) fn sync_policies(&mut self, policies: &Policies) {
+        for expiring in &mut self.tables {
+            let delays_us = policies.iter().map(|policy| policy.expiry_delay_us(expiring.table));
+            expiring.delay_us = delays_us.max().unwrap_or(0);
         }
     }
 
@@ -348,6 +362,7 @@ impl TtlTable {
             is_idle: false,
             waits_for_imports: table_of(DecisionTable::Decisions, table).is_some() || is_lists,
             import_margin_us: if is_lists { imports::LATENESS_US_MAX } else { 0 },
+            delay_us: 0,
             events,
             labels: (kind == Some(DecisionTable::Decisions))
                 .then(|| table + DecisionTable::Labels as TableId),
@@ -452,7 +467,7 @@ impl TtlTable {
         let uncounted = uncounted.unwrap_or(i64::MAX);
         let import_us = if self.waits_for_imports { imports::slowest_clock_us(store) } else { None };
         let clock_us = import_us.map_or(now_us, |import_us| import_us.min(now_us) - self.import_margin_us);
-        let cutoff = self.ttl.cutoff(clock_us).min(self.limit_us).min(uncounted);
+        let cutoff = self.ttl.cutoff(clock_us - self.delay_us).min(self.limit_us).min(uncounted);
         if cases::tracks_reviews(store.catalog().table(self.table)) {
             return Some(vec![expire_reviews(store, self.table, cutoff, now_us)]);
         }

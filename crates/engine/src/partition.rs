@@ -296,12 +296,13 @@ impl Partition {
 
     /// Deletes a bounded number of expired rows in a separate transaction. If `by_age` is false, only size
     /// limits apply.
-    pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
+    pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention, registry: &SharedRegistry) {
         if !self.is_serving() {
             return;
         }
 
         self.sync_catalog();
+        self.expiry.sync_policies(registry.get().policies());
         let savepoint = self.store.mark();
 
         // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
@@ -322,7 +323,7 @@ impl Partition {
 
     /// Deletes a bounded number of expired rows of [global tables](crate::expiry), in one transaction on all
     /// partitions.
-    pub fn expire_global(partitions: &mut [&mut Partition], now_us: i64) {
+    pub fn expire_global(partitions: &mut [&mut Partition], now_us: i64, registry: &SharedRegistry) {
         if !partitions.iter().all(|partition| partition.is_serving) {
             return;
         }
@@ -332,6 +333,7 @@ impl Partition {
         let mut stores = Vec::new();
         for partition in partitions.iter_mut() {
             partition.sync_catalog();
+            partition.expiry.sync_policies(registry.get().policies());
             savepoints.push(partition.store.mark());
             states.push(&mut partition.expiry);
             stores.push(&mut partition.store);

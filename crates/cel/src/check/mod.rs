@@ -27,6 +27,7 @@ use crate::{
 use functions::PATTERNS_BYTES_MAX;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
+use tollgate_schema::catalog::TableId;
 
 type Checked<T> = Result<T, ExpressionError>;
 
@@ -69,10 +70,17 @@ struct Definition {
     recorded: Vec<Subexpression>,
 }
 
+/// See [`Compiler::require_complete_sums`](crate::Compiler::require_complete_sums).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CompleteSums {
+    pub(crate) action: Option<(TableId, usize)>,
+}
+
 /// The type checker, which holds the code compiled so far and the state of the current expression.
 #[derive(Debug)]
 pub(crate) struct Checker<'a> {
     names: Names<'a>,
+    pub(crate) complete_sums: Option<CompleteSums>,
     pub(crate) builder: CodeBuilder,
     pub(crate) texts: Vec<Arc<str>>,
     definitions: Vec<Definition>,
@@ -104,6 +112,7 @@ impl<'a> Checker<'a> {
     pub(crate) fn new(names: Names<'a>) -> Checker<'a> {
         Checker {
             names,
+            complete_sums: None,
             builder: CodeBuilder::default(),
             texts: Vec::new(),
             definitions: Vec::new(),

@@ -7,6 +7,7 @@ mod keys;
 mod normal_forms;
 mod numbers;
 mod strings;
+mod summands;
 mod times;
 
 pub use normal_forms::parse_ip;
@@ -31,6 +32,7 @@ impl Function {
             Family::Keys => keys::call(self, &arguments),
             Family::Powers => numbers::power(self, &arguments),
             Family::Geo => geo::call(self, &arguments),
+            Family::Summands => summands::call(&arguments),
         }
     }
 }

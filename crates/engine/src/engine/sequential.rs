@@ -98,15 +98,19 @@ impl Engine {
     /// See [`Partition::expire`].
     pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
         if by_age && self.is_global_expiry_due(now_us) {
-            let expire =
-                Visit::together(self.all_partitions(), move |all| Partition::expire_global(all, now_us));
+            let registry = self.registry.clone();
+            let expire = Visit::together(self.all_partitions(), move |all| {
+                Partition::expire_global(all, now_us, &registry)
+            });
             self.visit(Visit { is_ordered: false, ..expire });
         }
 
         self.convert_sessions();
         for id in self.all_partitions().iter() {
             let retention = retention.clone();
-            let expire = Visit::once(id, move |partition| partition.expire(now_us, by_age, &retention));
+            let registry = self.registry.clone();
+            let expire =
+                Visit::once(id, move |partition| partition.expire(now_us, by_age, &retention, &registry));
             self.visit(Visit { is_ordered: false, ..expire });
         }
         self.run_queued(now_us);

@@ -61,8 +61,13 @@ fn expire(database: &mut Database, day: i64) -> usize {
 
 fn run_ticks(database: &mut Database, day: i64, ticks: i64) -> usize {
     let start_us = database.now_us + day * MICROS_PER_DAY;
+    let policies = database.registry().policies().clone();
     let mut stores = Vec::from_iter(database.stores_mut());
     let mut states = Vec::from_iter(stores.iter().map(|store| Expiry::new(store.catalog())));
+    for state in &mut states {
+        state.sync_policies(&policies);
+    }
+
     let before: usize = stores.iter().map(|store| store.effect_bytes()).sum();
 
     for now_us in start_us..start_us + ticks {
@@ -180,4 +185,27 @@ fn derived_rows_follow_their_events_through_a_backlog_and_a_longer_ttl() {
 
     expire(&mut database, 401);
     assert_eq!(counts(&database), [0; 4]);
+}
+
+#[test]
+fn rows_outlive_a_ttl_only_while_late_events_can_reach_them() {
+    // The table has a TTL of 30 days.
+    for (window, max_age, delay_hours) in [("30d", "", 24), ("30d", ", max_age = '2h'", 2), ("29d", "", 0)] {
+        let mut pack = pack("pays", "STOP");
+        let policy = &mut pack.files[0].1;
+        *policy = policy.replace("'id >= 0'", &format!("\"u.pays.within('{window}').size() > 0\""));
+        *policy = policy.replace("id = 'id'", &format!("id = 'id'{max_age}"));
+
+        let registry = Registry::new().pack(&pack).unwrap();
+        let mut database = Database::new(registry.bind(registry.catalog().clone()));
+        let first_us = database.next_us();
+        database.call("pays", (1, Value::Timestamp(first_us), 1)).unwrap();
+
+        let removal_us = first_us + 30 * MICROS_PER_DAY + delay_hours * MICROS_PER_DAY / 24;
+        for (now_us, rows) in [(removal_us - 1_000_000, 1), (removal_us + 1_000_000, 0)] {
+            database.now_us = now_us;
+            expire(&mut database, 0);
+            assert_eq!(database.table("pays").rows.len(), rows, "{window}{max_age}");
+        }
+    }
 }

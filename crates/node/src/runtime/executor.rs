@@ -214,7 +214,7 @@ impl Executors {
 
 /// Deletes a bounded number of a partition's expired rows.
 pub(super) fn expire(context: &ExecutorContext, partition: &mut Partition) {
-    partition.expire(clock::wall_us(), clock::is_trusted(), &context.retention.read());
+    partition.expire(clock::wall_us(), clock::is_trusted(), &context.retention.read(), &context.registry);
 }
 
 /// Does a partition's periodic work, except for expiry.

@@ -344,11 +344,12 @@ impl Scheduler {
         }
 
         let mut token = Some(self.global_expiry.clone());
+        let registry = self.context.registry.clone();
         let visit = Visit::together(self.engine.all_partitions(), move |partitions| {
             let _tokens = (token.take(), permit.upgrade());
             let now_us = clock::wall_us();
             if clock::is_trusted() {
-                Partition::expire_global(partitions, now_us);
+                Partition::expire_global(partitions, now_us, &registry);
             }
         });
         self.engine.visit(Visit { is_ordered: false, weight: 0, ..visit });

@@ -76,13 +76,13 @@ fn failed_lookup_or_missing_field_matches_with_a_reason_and_replays() {
 }
 
 #[test]
-fn listed_or_tested_fields_are_optional_but_the_amount_must_be_listed() {
+fn only_listed_fields_are_optional() {
     let tests_presence = "[features]\nhas_cents = 'given(cents)'\nhas_device = 'given(handset)'";
     for (event, when, rest, expected) in [
         ("", SHARED_DEVICE, "", unevaluated("device is missing")),
         ("store = 'flagged'", SHARED_DEVICE, "", unevaluated("device is missing")),
         ("optional_fields = ['device']", SHARED_DEVICE, "", "APPROVE []".into()),
-        ("", SHARED_DEVICE, tests_presence, "APPROVE []".into()),
+        ("", SHARED_DEVICE, tests_presence, unevaluated("device is missing")),
         ("", "cents > 5", tests_presence, unevaluated("cents is missing")),
         ("optional_fields = ['cents']", "cents > 5", "", "APPROVE []".into()),
         ("", "holder.pays.avg(p, p.cents) > 5", "", "APPROVE []".into()),
@@ -93,14 +93,71 @@ fn listed_or_tested_fields_are_optional_but_the_amount_must_be_listed() {
 }
 
 #[test]
-fn test_in_another_rule_does_not_make_a_part_of_the_amount_optional() {
+fn given_and_coalesce_protect_only_what_they_enclose() {
+    for (when, needed) in [
+        ("given(cents) && cents > 5", vec![]),
+        ("cents > 5 && given(cents) && currency == 'XAU'", vec!["currency"]),
+        ("!(!given(cents) || cents <= 5)", vec![]),
+        ("coalesce(cents, 0) > 5", vec![]),
+        ("(!given(cents) ? 0 : cents) > 5", vec![]),
+        ("given(handset) && handset.pays.size() > 5", vec![]),
+        ("given(cents) && currency == 'XAU' || cents > 5", vec!["cents", "currency"]),
+        ("given(cents) || cents > 5", vec!["cents"]),
+    ] {
+        let mut harness = rejecting("", when);
+        let policy = harness.0.registry().policies().get("wallet", "pay").unwrap().clone();
+        assert_eq!(policy.logic.omittable_required_fields(&policy.event), needed, "{when}");
+
+        let expected = if needed.contains(&"cents") { "REJECT" } else { "APPROVE" };
+        assert!(pay(&mut harness, "a", None, [None, None]).starts_with(expected), "{when}");
+    }
+}
+
+#[test]
+fn sum_does_not_skip_an_accepted_event_whose_lookup_fails() {
+    let converted = "p.cents * lookup('rates.csv', p.currency, 'euros')";
+    let with_rates = |rates: &str, summand: &str| {
+        let when = format!("{CONVERTED} + handset.pays.within('1d').sum(p, {summand}) > 5000");
+        let mut pack = pack("optional_fields = ['currency']", &when, "action = 'REJECT'");
+        pack.files[1].1 = format!("currency,euros\n{rates}");
+        pack.files[2].1 = SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)");
+        pack
+    };
+
+    // A long history is summed by running totals.
+    for earlier in [1, 1_000] {
+        let mut harness = Harness::new(&with_rates("EUR,1\nCHF,1\n", converted));
+        let send = |harness: &mut Harness, cents, currency, device| {
+            pay(harness, "a", Some(cents), [currency, Some(device)])
+        };
+        for device in ["francs", "others"].repeat(earlier) {
+            assert_eq!(send(&mut harness, 1, Some("EUR"), device), "APPROVE []");
+        }
+        assert_eq!(send(&mut harness, 3_000, Some("CHF"), "francs"), "APPROVE []");
+        assert_eq!(send(&mut harness, 1, None, "others"), "APPROVE []");
+        assert!(send(&mut harness, 1, Some("XXX"), "others").starts_with("REJECT"));
+
+        harness.deploy(&with_rates("EUR,1\n", converted));
+        let fault =
+            "a lookup fails for an earlier event in handset.pays.within('1d').sum(p, p.cents * lookup(";
+        let answer = send(&mut harness, 3_000, Some("EUR"), "francs");
+        assert!(answer.starts_with("REJECT") && answer.contains(fault), "{answer}");
+        assert_eq!(send(&mut harness, 3_000, Some("EUR"), "others"), "APPROVE []");
+
+        harness.deploy(&with_rates("EUR,1\n", &format!("coalesce({converted}, 0)")));
+        assert_eq!(send(&mut harness, 1, Some("EUR"), "francs"), "APPROVE []");
+    }
+}
+
+#[test]
+fn test_in_another_rule_does_not_make_a_field_optional() {
     let rest = "action = 'REJECT'\n\
                 [[rule]]\nname = 'gold'\nwhen = 'given(currency) && currency == \"XAU\"'\naction = 'REVIEW'";
     let mut harness = Harness::new(&pack("", &format!("{CONVERTED} > 500"), rest));
     assert_eq!(pay(&mut harness, "a", Some(9_000_000), [None, None]), unevaluated("currency is missing"));
 
     let mut harness = Harness::new(&pack("", "cents > 500 && currency != 'EUR'", rest));
-    assert_eq!(pay(&mut harness, "a", Some(600), [None, None]), "APPROVE []");
+    assert_eq!(pay(&mut harness, "a", Some(600), [None, None]), unevaluated("currency is missing"));
 }
 
 #[test]

@@ -201,6 +201,7 @@ impl PolicyCompiler<'_> {
             mode,
             max_age_us: duration(max_age).unwrap_or(default.max_age_us.min(ttl_us)),
             max_ahead_us: duration(max_ahead).unwrap_or(default.max_ahead_us),
+            ..default
         }
     }
 

@@ -47,9 +47,9 @@ use crate::{
     },
     is_attachment,
     model::{
-        DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Policy,
-        PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger, is_server_path,
-        reads_other_partitions, rule_positions,
+        ColumnSource, DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse,
+        OutputField, Policy, PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger,
+        is_server_path, reads_other_partitions, rule_positions,
     },
     runtime::{guards, stored_decision::Layout},
 };
@@ -317,6 +317,11 @@ impl PolicyCompiler<'_> {
         if self.is_synchronous() && !event.table.time_bounds.is_replay() {
             compiler.cover_later_events(event.table.time);
         }
+        if self.is_synchronous() {
+            let action = ColumnSource::Output(OutputField::Action);
+            let column = event.table.column_sources.iter().position(|source| *source == action);
+            compiler.require_complete_sums(column.map(|column| (event.table.table, column)));
+        }
 
         let features = self.named_expressions(&mut compiler);
         let groups = self.groups();
@@ -330,8 +335,10 @@ impl PolicyCompiler<'_> {
             return None;
         }
 
-        let program = self.finish_program(compiler);
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
+        let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
+        compiler.set_rejections(actions::rejections(&actions));
+        let program = self.finish_program(compiler);
         self.apply_bounds(&mut event);
 
         // Only the finished program knows which histories are read, and therefore need an index.
@@ -351,7 +358,6 @@ impl PolicyCompiler<'_> {
 
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
-        let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
         self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
 
@@ -405,6 +411,7 @@ impl PolicyCompiler<'_> {
             shadow: None,
             follow_ups: Vec::new(),
             other_writers: Vec::new(),
+            expiry_delays: Vec::new(),
             event: event.table,
         };
 
@@ -414,7 +421,7 @@ impl PolicyCompiler<'_> {
         routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);
         self.check_ttls(&policy);
-        self.limit_max_age(&mut policy);
+        self.retain_for_late_events(&mut policy);
         Some(policy)
     }
 

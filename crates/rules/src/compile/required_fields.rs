@@ -2,12 +2,11 @@
 
 use super::PolicyCompiler;
 use crate::model::{EntityPath, EventTable, Feature, Rule, Scoring};
-use std::collections::BTreeSet;
 use tollgate_cel::{Program, RequiredFields};
 use tollgate_schema::types::Type;
 
 impl PolicyCompiler<'_> {
-    /// Returns the fields that the rules need and that the policy does not treat as optional, and prepares
+    /// Returns the fields that the rules need and that the policy does not declare optional, and prepares
     /// `event` to enforce them. Returns `None` for delayed and scheduled rules, which approve nothing.
     pub(super) fn required_fields(
         &self,
@@ -23,16 +22,10 @@ impl PolicyCompiler<'_> {
         let names = slot_names(event);
 
         let formula = scoring.and_then(|scoring| Some(scoring.formula.as_ref()?.expression));
-        let deciding = program.fields_read(rules.iter().map(|rule| rule.condition).chain(formula), &keys);
-        let described = program.fields_read(features.iter().map(|feature| feature.expression), &keys);
-        let tested = program.fields_tested(&keys);
-        let amount_parts = amount_parts(event, program);
-
-        // A rule that tests for a field expects events without it. That is not enough for a part of the
-        // amount, whose absence would switch off a limit.
+        let deciding = program.fields_needed(rules.iter().map(|rule| rule.condition).chain(formula), &keys);
+        let described = program.fields_needed(features.iter().map(|feature| feature.expression), &keys);
         let is_optional = |slot: usize| {
             definition.optional_fields.iter().any(|name| name.get_ref().eq_ignore_ascii_case(&names[slot]))
-                || slot < columns && !amount_parts.contains(&slot) && tested.contains(&slot)
         };
 
         let mut is_required = vec![false; names.len()];
@@ -64,8 +57,9 @@ impl PolicyCompiler<'_> {
         // A blank key counts as omitted. A NOT NULL column has no other way to store an optional key.
         let can_be_omitted = |key: &usize| {
             let Some(parameter) = event.parameters.get(*key) else { return false };
+            let is_needed = deciding.contains(key) || described.contains(key);
             matches!(parameter.column_type, Type::Varchar { .. })
-                && (parameter.nullable || *key == event.home || !is_optional(*key))
+                && (parameter.nullable || *key == event.home || is_needed && !is_optional(*key))
         };
         event.text_keys = keys.iter().copied().filter(can_be_omitted).collect();
 
@@ -78,31 +72,6 @@ impl PolicyCompiler<'_> {
 
         Some(required)
     }
-}
-
-/// Returns the slots of the amount, and of the fields that are calculated with it, such as a tip or the
-/// currency by which a rate is looked up.
-fn amount_parts(event: &EventTable, program: &Program) -> BTreeSet<usize> {
-    let assignments = || event.inputs.iter().flat_map(|inputs| &inputs.assignments);
-    let mut parts = BTreeSet::from_iter(event.money);
-    for assignment in assignments() {
-        let slots = || assignment.formula.variables.iter().copied().chain([assignment.slot]);
-        if slots().any(|slot| parts.contains(&slot)) {
-            parts.extend(slots());
-        }
-    }
-
-    parts.extend(program.fields_combined_with(&parts));
-
-    // A rule for a failed conversion could never run if the event were rejected first.
-    let handled = program.fields_tested_for_absence();
-    for assignment in assignments().filter(|assignment| Some(assignment.slot) != event.money) {
-        if handled.contains(&assignment.slot) {
-            parts.remove(&assignment.slot);
-        }
-    }
-
-    parts
 }
 
 /// Returns the name of the column or source field in each slot of the computed inputs.

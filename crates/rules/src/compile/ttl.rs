@@ -5,7 +5,7 @@ use crate::model::{Policy, TimeMode};
 use tollgate_cel::format_duration;
 use tollgate_schema::{catalog::TableId, timestamp::MICROS_PER_SECOND};
 
-/// A late event may miss one part in this many of a window, which is a day of a 30-day window.
+/// An event may always be late by one part in this many of a window, which is a day of a 30-day window.
 const TOLERANCE_DIVISOR: i64 = 30;
 
 /// The lateness that every window tolerates, so that ordinary latency does not get events rejected.
@@ -38,39 +38,66 @@ impl PolicyCompiler<'_> {
     }
 
     /// Keeps events from being so late that their windows reach expired rows, or that their own rows expire
-    /// before other events count them. Lowers the default `max_age`, and reports an explicit one.
-    pub(super) fn limit_max_age(&mut self, policy: &mut Policy) {
+    /// before other events count them. Lowers the default `max_age`, and reports an explicit one. Every event
+    /// is somewhat late, so rows outlive a TTL that leaves no room for that.
+    pub(super) fn retain_for_late_events(&mut self, policy: &mut Policy) {
         let event = &policy.event;
         if !self.is_synchronous() || !event.is_time_given || event.time_bounds.mode != TimeMode::Event {
             return;
         }
 
-        let allowances = policy.logic.program.windows().filter_map(|window| {
+        let windows = Vec::from_iter(policy.logic.program.windows().filter_map(|window| {
             let history = policy.sources.entities[window.entity].histories[window.history];
             let ttl_us = policy.retention_us(self.context.catalog, &history)?;
-            Some((allowed_age_us(ttl_us, window.reach_us), history.table))
-        });
-        let Some((allowed_us, table)) = allowances.min().filter(|(us, _)| *us < event.time_bounds.max_age_us)
-        else {
-            return;
-        };
+            Some(ExpiringWindow { table: history.table, ttl_us, reach_us: window.reach_us })
+        }));
+        let Some(tightest) = windows.iter().min_by_key(|window| window.allowed_age_us()) else { return };
 
-        let Some(max_age) = self.definition.event.as_ref().and_then(|event| event.max_age.as_ref()) else {
-            policy.event.time_bounds.max_age_us = allowed_us;
-            return;
-        };
-        let message = format!(
-            "max_age admits events whose windows reach rows that have expired from {}; lower it to {}, or \
-             lengthen the TTL so that it covers the longest window plus max_age",
-            self.context.catalog.table(table).name,
-            format_duration(allowed_us)
-        );
-        self.report_cut(max_age.span().start, table, message);
+        let allowed_us = tightest.allowed_age_us();
+        let bounds = &mut policy.event.time_bounds;
+        let age_us = bounds.max_age_us.min(allowed_us);
+        let room_us = windows.iter().map(ExpiringWindow::room_us).fold(i64::MAX, i64::min);
+        bounds.retained_age_us = age_us.max(room_us);
+        policy.expiry_delays = windows.iter().filter_map(|window| window.expiry_delay(age_us)).collect();
+
+        match self.definition.event.as_ref().and_then(|event| event.max_age.as_ref()) {
+            None => bounds.max_age_us = age_us,
+            Some(max_age) if bounds.max_age_us > allowed_us => {
+                let message = format!(
+                    "max_age admits events whose windows reach rows that have expired from {}; lower it to \
+                     {}, or lengthen the TTL so that it covers the longest window plus max_age",
+                    self.context.catalog.table(tightest.table).name,
+                    format_duration(allowed_us)
+                );
+                self.report_cut(max_age.span().start, tightest.table, message);
+            }
+            Some(_) => {}
+        }
     }
 }
 
-/// Returns how late an event can be for a window of `reach_us`. Every event is somewhat late, so a window as
-/// long as the TTL may lose a small part of its oldest rows.
-fn allowed_age_us(ttl_us: i64, reach_us: i64) -> i64 {
-    (ttl_us - reach_us).max(reach_us / TOLERANCE_DIVISOR).max(TOLERANCE_MIN_US).min(ttl_us)
+/// A window on a table whose rows expire by age.
+struct ExpiringWindow {
+    table: TableId,
+    ttl_us: i64,
+    reach_us: i64,
+}
+
+impl ExpiringWindow {
+    fn room_us(&self) -> i64 {
+        self.ttl_us - self.reach_us
+    }
+
+    /// Returns how late an event can be.
+    fn allowed_age_us(&self) -> i64 {
+        let tolerance_us = (self.reach_us / TOLERANCE_DIVISOR).max(TOLERANCE_MIN_US);
+        self.room_us().max(tolerance_us).min(self.ttl_us)
+    }
+
+    /// Returns the table and how long its rows must outlive the TTL for an event that is `age_us` late. A
+    /// window that the TTL cuts delays nothing, because the operator may need the disk space.
+    fn expiry_delay(&self, age_us: i64) -> Option<(TableId, i64)> {
+        let room_us = self.room_us();
+        (0..age_us).contains(&room_us).then(|| (self.table, age_us - room_us))
+    }
 }

@@ -38,6 +38,8 @@ pub(crate) struct TimeBounds {
     pub(crate) mode: TimeMode,
     pub(crate) max_age_us: i64,
     pub(crate) max_ahead_us: i64,
+    /// The age beyond which the windows of an event reach expired rows.
+    pub(crate) retained_age_us: i64,
 }
 
 impl Default for TimeBounds {
@@ -46,18 +48,33 @@ impl Default for TimeBounds {
             mode: TimeMode::default(),
             max_age_us: MICROS_PER_DAY,
             max_ahead_us: 300 * MICROS_PER_SECOND,
+            retained_age_us: i64::MAX,
         }
     }
 }
 
 impl TimeBounds {
-    /// Like [`TimeBounds::resolve`] for an event that has waited in a queue since `queued_us`. No age is
-    /// too old, because the wait is not the sender's doing.
+    /// Like [`TimeBounds::resolve`] for an event that has waited in a queue since `queued_us`. The wait
+    /// does not count, because it is not the sender's doing and expiry waits too.
     pub(crate) fn resolve_queued(&self, at_us: i64, queued_us: i64, now_us: i64) -> Result<i64, ValueError> {
         match self.mode {
             TimeMode::Any => Ok(at_us),
             TimeMode::Arrival => self.at_any_age().resolve(at_us, now_us).map(|_| queued_us),
-            TimeMode::Event | TimeMode::Replay => self.at_any_age().resolve(at_us, now_us),
+            TimeMode::Event | TimeMode::Replay => {
+                self.at_any_age().resolve(at_us, now_us)?;
+                if queued_us.saturating_sub(at_us) <= self.retained_age_us {
+                    return Ok(at_us);
+                }
+
+                Err(ValueError::Invalid(format!(
+                    "{} is more than {} behind the record's timestamp ({}), so its windows reach expired \
+                     rows; give the record the event's timestamp, lengthen the TTL, or set time_mode = \
+                     \"replay\" to send historical events",
+                    iso(at_us),
+                    format_duration(self.retained_age_us),
+                    iso(queued_us),
+                )))
+            }
         }
     }
 

@@ -85,7 +85,7 @@ impl RuleLogic {
         let Some(required) = &self.required else { return Vec::new() };
         let conditions = self.rules.iter().filter(|rule| self.is_adverse(rule)).map(|rule| rule.condition);
         let formula = self.scoring.as_ref().and_then(|scoring| Some(scoring.formula.as_ref()?.expression));
-        let read = self.program.fields_read(conditions.chain(formula), &required.keys);
+        let read = self.program.fields_needed(conditions.chain(formula), &required.keys);
 
         let can_be_null = |field: &&usize| {
             event.parameters[**field].nullable

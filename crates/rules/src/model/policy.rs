@@ -42,6 +42,8 @@ pub struct Policy {
     pub follow_ups: Vec<FollowUp>,
     /// The full names of the other policies that store events with IDs in the same table.
     pub(crate) other_writers: Vec<String>,
+    /// Pairs of a table and a time for which late events need its rows after the TTL.
+    pub(crate) expiry_delays: Vec<(TableId, i64)>,
 }
 
 impl Policy {
@@ -100,6 +102,13 @@ impl Policy {
             || table.columns[ttl.column].default_now
             || source == Some(&ColumnSource::Output(OutputField::At));
         follows_events.then_some(ttl.period_us)
+    }
+
+    /// Returns how long the rows of a table must outlive its TTL, so that late events find them.
+    pub fn expiry_delay_us(&self, table: TableId) -> i64 {
+        let delays = self.expiry_delays.iter().filter(|(delayed, _)| *delayed == table);
+        let shadow_us = self.shadow.as_ref().map_or(0, |shadow| shadow.expiry_delay_us(table));
+        delays.map(|(_, delay_us)| *delay_us).fold(shadow_us, i64::max)
     }
 
     /// Returns whether the rules access a ledger of the entity, or a label can revoke its rewards.

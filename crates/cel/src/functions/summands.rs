@@ -1,0 +1,47 @@
+//! The element of a sum that contains a lookup. A file can lose a key that earlier events have, and skipping
+//! those events would let a limit be passed.
+
+use super::{Arguments, Function};
+use crate::{
+    code::{Node, NodeId},
+    evaluate::{NoValue, Outcome, Scope},
+    scalar::Scalar,
+};
+
+/// Evaluates the first argument. The second, if there is one, is the row's action. A rejected event may be
+/// skipped, or one payment in an unlisted currency would stop all others of its merchant.
+pub(super) fn call<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
+    let scope = arguments.scope;
+    let is_rejected = || {
+        let action = arguments.nodes.get(1).and_then(|action| scope.text(*action).ok());
+        action.is_some_and(|action| scope.code.rejections.iter().any(|rejection| *rejection == action))
+    };
+
+    match arguments.scalar(0) {
+        Err(NoValue::Row) if !is_rejected() && is_unlisted(scope, arguments.nodes[0]) => {
+            Err(NoValue::Unlisted)
+        }
+        summand => summand.map(Some),
+    }
+}
+
+/// Returns whether a node has no value because a file lacks the row's key.
+fn is_unlisted(scope: &Scope<'_>, id: NodeId) -> bool {
+    let fails = |node: NodeId| scope.code.info(node).levels > 0 && scope.scalar(node).is_err();
+
+    match *scope.code.node(id) {
+        Node::Call(Function::Lookup, ref arguments) if let Ok(key) = scope.scalar(arguments[1]) => {
+            !matches!(key, Scalar::Text(text) if text.trim_start().is_empty())
+        }
+        Node::Conditional(condition, if_true, if_false) => match scope.boolean(condition) {
+            Ok(holds) => is_unlisted(scope, if holds { if_true } else { if_false }),
+            Err(_) => is_unlisted(scope, condition),
+        },
+        Node::Aggregate(_) => false,
+        _ => {
+            let mut failed = Vec::new();
+            scope.code.visit_parts(id, |part| failed.extend(fails(part).then_some(part)));
+            !failed.is_empty() && failed.into_iter().all(|part| is_unlisted(scope, part))
+        }
+    }
+}
