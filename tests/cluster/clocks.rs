@@ -144,6 +144,36 @@ fn long_downtime_stops_decisions_until_the_clock_is_accepted() {
 }
 
 #[test]
+fn dry_runs_are_refused_while_the_time_is_in_doubt() {
+    const TABLE: &str = "CREATE TABLE pays (who BIGINT NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE pays ON COLUMN who;
+        CREATE INDEX pays_by_payer ON pays (who, at);";
+    const POLICY: &str = "policy = 'pay'
+        event = { table = 'pays', time = 'at' }
+        entities = { payer = 'who' }
+        http = { path = '/pay' }
+        otherwise = { action = 'APPROVE' }
+        rule = [{ name = 'again', when = 'payer.pays.size() > 0', action = 'REJECT' }]";
+
+    let mut node = Server::prepare(&faults::settings());
+    set_offset(&node, -15 * 86_400);
+    node.restart();
+    let pack = serde_json::json!({ "files": { "schema.sql": TABLE, "pay.toml": POLICY } });
+    node.post_ok("/api/v1/packs/shop", &pack);
+
+    node.kill();
+    set_offset(&node, 0);
+    faults::simulate_reboot(&node);
+    node.restart();
+    let dry_run = || node.post("/pay?dry_run=true", r#"{"who": 1}"#);
+    let reply = dry_run();
+    assert!(reply.status == 503 && reply.body.contains("before its downtime"), "{}", reply.body);
+
+    node.post_ok("/api/v1/admin/accept-clock", "");
+    wait::until_true(|| dry_run().status == 200).expect("dry runs resume");
+}
+
+#[test]
 fn clock_behind_the_data_stops_decisions() {
     let mut node = Server::with(&faults::settings());
     node.volt_sql(SCHEMA);

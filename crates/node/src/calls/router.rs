@@ -163,17 +163,29 @@ impl CallRouter {
         self.registry.get().find(name).expect("system procedures are always registered")
     }
 
-    /// Returns the procedure, unless it writes while an operator has paused writes or the time is wrong.
+    /// Returns the procedure, unless it writes while an operator has paused writes, or writes or evaluates
+    /// rules while the time is wrong.
     #[inline]
     pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, AdmissionError> {
-        if self.is_refusing() && !self.registry.get().get(id).procedure.read_only {
-            let pause = self.is_paused().then(|| "paused by an operator".to_string());
-            if let Some(reason) = pause.or_else(|| self.time_fault.read().clone()) {
-                return Err(AdmissionError::WritesRefused(reason));
-            }
+        if self.is_refusing()
+            && let Some(reason) = self.refusal(id)
+        {
+            return Err(AdmissionError::WritesRefused(reason));
         }
 
         Ok(id)
+    }
+
+    #[cold]
+    fn refusal(&self, id: ProcedureId) -> Option<String> {
+        let registry = self.registry.get();
+        let registered = registry.get(id);
+        let writes = !registered.procedure.read_only;
+        if writes && self.is_paused() {
+            return Some("paused by an operator".to_string());
+        }
+
+        self.time_fault.read().clone().filter(|_| writes || registered.dry_run_policy().is_some())
     }
 
     /// Returns the value of [`Batch::shortage`] for calls that are admitted now.
