@@ -89,6 +89,33 @@ fn keys_survive_changes_of_partitioning() {
 }
 
 #[test]
+fn retry_does_not_run_again_after_a_parameter_changes_its_type_or_position() {
+    let server = Server::start();
+    let replace = |parameters: &str| {
+        let body = "BEGIN INSERT INTO spends VALUES (p_wallet, p_cents); END";
+        sql(
+            &server,
+            &format!("CREATE OR REPLACE PROCEDURE spend({parameters}) LANGUAGE plpgsql AS $$ {body} $$"),
+        );
+    };
+    let spend = || {
+        let headers = "Content-Type: application/json\r\nIdempotency-Key: once";
+        let body = json!({ "parameters": { "p_wallet": 1, "p_cents": 5 } }).to_string();
+        http::post_with(server.http, "/api/v1/procedures/spend", headers, &body).unwrap().status
+    };
+
+    sql(&server, SCHEMA);
+    replace("p_wallet bigint, p_cents bigint");
+    assert_eq!(spend(), 200);
+
+    for parameters in ["p_cents bigint, p_wallet bigint", "p_wallet bigint, p_cents numeric"] {
+        replace(parameters);
+        assert!([200, 422].contains(&spend()), "{parameters}");
+        assert_eq!(server.volt_sql("SELECT COUNT(*) FROM spends"), Some(1_i64.into()), "{parameters}");
+    }
+}
+
+#[test]
 fn retry_is_recognized_after_a_deployment_adds_a_field() {
     const POLICY: &str = "policy = 'pay'
         event = { table = 'pays', time = 'at' }

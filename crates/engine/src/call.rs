@@ -6,7 +6,7 @@
 use crate::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
-use tollgate_procedures::interrupt::ReservationError;
+use tollgate_procedures::{Kind, Procedure, interrupt::ReservationError};
 use tollgate_registry::registry::{ProcedureId, RegisteredProcedure};
 
 /// A zero-based partition number.
@@ -43,6 +43,16 @@ pub struct Call {
     /// The range of [`Batch::bytes`] that holds the idempotency key. A retry with the same key gets the
     /// stored reply.
     pub idempotency_key: Option<Range<u32>>,
+}
+
+impl Call {
+    /// Returns the partition that the caller chose, if `procedure` is directed.
+    pub(crate) fn destination(&self, procedure: &Procedure) -> Option<PartitionId> {
+        match self.target {
+            Target::Partition(id) if procedure.kind == Kind::Directed => Some(id),
+            _ => None,
+        }
+    }
 }
 
 /// The calls received in one socket read.

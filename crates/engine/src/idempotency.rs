@@ -39,6 +39,19 @@ const HASH_BYTES: usize = 16;
 /// The number of parameters that a procedure can gain between a call and its retry. Each costs a lookup.
 const ADDED_PARAMETERS_MAX: usize = 32;
 
+/// Returns the key of the run of a scheduled task that is due at `due_us`. Each partition of a directed
+/// procedure can use it once. Stored keys depend on this text.
+pub fn task_key(task: &str, due_us: i64) -> String {
+    format!("task {task} {due_us}")
+}
+
+/// Returns whether `key` has the form of a [`task_key`].
+fn is_task_key(key: &[u8]) -> bool {
+    let Some(run) = key.strip_prefix(b"task ") else { return false };
+    let name_and_time = str::from_utf8(run).ok().and_then(|run| run.rsplit_once(' '));
+    name_and_time.is_some_and(|(_, due_us)| due_us.parse::<i64>().is_ok())
+}
+
 /// The result of looking up an idempotency key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum KeyState {
@@ -97,11 +110,14 @@ pub(crate) struct KeyHash {
 }
 
 impl KeyHash {
-    /// Returns the hash that does not depend on a data key.
-    pub(crate) fn plain(procedure: &str, key: &[u8]) -> KeyHash {
+    /// Returns the hash that does not depend on a data key. See [`KeyedCall::destination`] for `destination`.
+    pub(crate) fn plain(procedure: &str, key: &[u8], destination: Option<PartitionId>) -> KeyHash {
+        let partition =
+            destination.filter(|_| is_task_key(key)).map(|id| format!(" {id}")).unwrap_or_default();
+
         // Calls ignore the case of the name, and a replacement of the procedure can change it.
         let name = procedure.to_ascii_lowercase();
-        KeyHash { bytes: sha256(&[name.as_bytes(), &[0], key]), table: replies::PLAIN }
+        KeyHash { bytes: sha256(&[name.as_bytes(), &[0], key, partition.as_bytes()]), table: replies::PLAIN }
     }
 
     /// Converts a plain hash to the one under which new rows are stored.

@@ -8,6 +8,7 @@ use tokio::{
     task::{AbortHandle, JoinSet},
     time::sleep,
 };
+use tollgate_engine::idempotency::task_key;
 use tollgate_node::{
     calls::{
         CallError, change_control::ChangeControl, latency::Latency, router::CallRouter,
@@ -258,9 +259,7 @@ impl Runner {
         }
         writer.finish();
 
-        // A key identifies one call, and a run makes one call in each partition.
-        let partition = destination.map(|partition| format!(" {partition}")).unwrap_or_default();
-        let identity = format!("task {} {due_us}{partition}", self.task.name);
+        let identity = task_key(&self.task.name, due_us);
         let identity = self.is_persistent().then_some(identity.as_bytes());
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = SingleCall { procedure, parameters, destination, identity };

@@ -141,15 +141,12 @@ fn adopt(
 ) {
     let mut parts = session.identity().splitn(2, |byte| *byte == 0);
     let procedure = &*String::from_utf8_lossy(parts.next().unwrap_or_default());
-    let hash = KeyHash::plain(procedure, parts.next().unwrap_or_default()).protect(registry.token_key());
     let is_directed =
         registry.find(procedure).is_some_and(|id| registry.get(id).procedure.kind == Kind::Directed);
-    let call = KeyedCall {
-        procedure,
-        hash,
-        parameters: session.parameters(),
-        destination: is_directed.then_some(source),
-    };
+    let destination = is_directed.then_some(source);
+    let key = parts.next().unwrap_or_default();
+    let hash = KeyHash::plain(procedure, key, destination).protect(registry.token_key());
+    let call = KeyedCall { procedure, hash, parameters: session.parameters(), destination };
 
     let store = partitions[usize::from(hash.partition(ring))].store_mut();
     let table = call.existing_table(store);

@@ -9,7 +9,7 @@ use crate::{
     read_ahead::{self, DiskRead},
 };
 use tollgate_cluster::planted_bug::PlantedBug;
-use tollgate_procedures::{Abort, Kind, PartitionSet};
+use tollgate_procedures::{Abort, PartitionSet};
 use tollgate_schema::codec::response::{self, Tables};
 use tollgate_storage::{dynamic::DynamicError, tier::DiskError};
 
@@ -33,13 +33,14 @@ impl Job {
         let registry = self.registry.get();
         let data_key = registry.token_key();
 
-        let plain = KeyHash::plain(&procedure.name, text);
+        let destination = request.call.destination(procedure);
+        let plain = KeyHash::plain(&procedure.name, text, destination);
         let hash = plain.protect(data_key);
         let call = KeyedCall {
             procedure: &procedure.name,
             hash,
             parameters: idempotency::digest(request.parameters()),
-            destination: (procedure.kind == Kind::Directed).then(|| request.home()),
+            destination,
         };
 
         Some(Key { text, call, home: hash.partition(&self.ring), earlier: data_key.and(Some(plain)) })

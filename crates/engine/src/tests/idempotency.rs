@@ -101,7 +101,7 @@ impl Harness {
     fn store_session(&mut self, partition: u16, key: &str, amount: i64) -> Option<Vec<u8>> {
         let call = KeyedCall {
             procedure: "Pay",
-            hash: KeyHash::plain("Pay", key.as_bytes()),
+            hash: KeyHash::plain("Pay", key.as_bytes(), None),
             parameters: idempotency::digest(&parameters(amount)),
             destination: None,
         };
@@ -293,6 +293,37 @@ fn partition_of_a_directed_call_counts_as_a_parameter() {
     assert_eq!(harness.pay(0, "key", 1), reply);
 }
 
+/// Release 0.1.0 gives the calls of a run the same key in every partition.
+#[test]
+fn task_run_that_an_upgrade_interrupts_runs_once_in_each_partition() {
+    const KEY: &str = "task sweep 1700000000000000";
+
+    for is_converted in [false, true] {
+        let mut harness = Harness::new(Kind::Directed);
+        harness.retain_sessions(0);
+        for partition in 0..2 {
+            harness.store_session(partition, KEY, 1).unwrap();
+        }
+        if is_converted {
+            harness.expire();
+            harness.expire();
+            assert_eq!(harness.node.count("TOLLGATE_SESSIONS"), 0);
+        }
+
+        let key = idempotency::task_key("sweep", 1_700_000_000_000_000);
+        for partition in (0..PARTITIONS).chain(0..PARTITIONS) {
+            harness.pay(partition, &key, 1).unwrap();
+        }
+        assert_eq!(harness.runs(), i64::from(PARTITIONS) - 2);
+    }
+
+    // A leader of that release finds the call that an upgraded leader has made.
+    let mut harness = Harness::new(Kind::Directed);
+    harness.retain_sessions(3);
+    harness.pay(2, &idempotency::task_key("sweep", 1_700_000_000_000_000), 1).unwrap();
+    assert_eq!(harness.store_session(2, KEY, 1), None);
+}
+
 #[test]
 fn sessions_are_written_until_the_upgrade_is_complete() {
     let mut harness = Harness::new(Kind::Anywhere);
@@ -314,7 +345,7 @@ fn sessions_are_written_until_the_upgrade_is_complete() {
 /// Stored replies depend on this derivation.
 #[test]
 fn hashes_are_stable() {
-    let plain = KeyHash::plain("Pay", b"key");
+    let plain = KeyHash::plain("Pay", b"key", None);
     let protected = plain.protect(Some(&TokenKey::for_test_cases()));
     assert_eq!(
         [plain, protected].map(|hash| u128::from_be_bytes(hash.stored())),
