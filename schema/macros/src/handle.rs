@@ -174,13 +174,13 @@ impl Table<'_> {
         let row_ref = &self.row_ref;
         let mut methods = vec![
             Method {
-                doc: "Returns all rows in unspecified order.",
+                doc: "Returns the rows in this partition, in unspecified order.",
                 signature: quote!(scan(self) -> impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>),
                 body: quote!(self.store.scan(self.id).map(|row| #row_ref::from(__schema::typed::stored(row)))),
                 call: quote!(scan()),
             },
             Method {
-                doc: "Returns the number of rows.",
+                doc: "Returns the number of rows in this partition.",
                 signature: quote!(count(self) -> u64),
                 body: quote!(self.store.count(self.id)),
                 call: quote!(count()),
