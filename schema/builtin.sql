@@ -655,3 +655,15 @@ CREATE TABLE TOLLGATE_PROTECTED_REPLIES (
   REPLY          VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (HASH)
 ) TIERED USING TTL 24 HOURS ON COLUMN AT;
+
+-- The records that this partition has applied of the split batches in TOLLGATE_PRODUCERS.
+CREATE TABLE TOLLGATE_PRODUCER_SHARES (
+  TOPIC          BIGINT              NOT NULL,
+  PART           INTEGER             NOT NULL,
+  PRODUCER       BIGINT              NOT NULL,
+  FIRST_SEQUENCE INTEGER             NOT NULL,
+  EPOCH          SMALLINT            NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  OFFSETS        VARBINARY(131072)   NOT NULL,  -- within the batch, each in 2 little-endian bytes
+  PRIMARY KEY (TOPIC, PART, PRODUCER, FIRST_SEQUENCE)
+) USING TTL 24 HOURS ON COLUMN AT;

@@ -2,6 +2,7 @@
 
 mod export;
 mod http;
+mod producer_retries;
 mod schema_registry;
 mod topic_removal;
 

@@ -323,7 +323,8 @@ impl Oracle {
         }
 
         *self = after;
-        results[usize::from(sent.home())].clone()
+        let admission = if was_returned(&REPEATED) { REPEATED } else { NEW };
+        vec![admission, results[usize::from(sent.home())][1], 0]
     }
 }
 
@@ -375,29 +376,73 @@ fn batch_for_replaced_procedure_is_not_dead_lettered() {
     assert_eq!(harness.feed(0, &sent), [NEW, 0, 0], "a rejected batch must not count as a duplicate");
 }
 
+/// Any subset of the shares commits before the retry assigns the records to other partitions.
 #[test]
-fn rerouted_retry_is_a_duplicate_only_if_every_partition_has_applied_it() {
-    let records = vec![Record { id: 1, partition: Ring::new(PARTITIONS).partition_of_int(1), fails: false }];
-    let first = records[0].partition;
-    let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence: 0, records };
+fn rerouted_retry_applies_exactly_the_missing_records() {
+    let mut random = SmallRng::seed_from_u64(3);
+    let mut harness = Harness::new(registry());
+    let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
+    let mut expected = [0; PARTITIONS as usize];
+    let mut sequence = 0;
 
-    let mut moved = sent.clone();
-    moved.records[0].partition = (first + 1) % PARTITIONS;
-    let mut retry = IngestWriter { bytes: Harness::encode_part(Target::All, &moved), records: 1 };
-    retry.set_routing(1);
-
-    for (partitions, expected) in [(first..first + 1, Admission::Torn), (0..PARTITIONS, Admission::Rerouted)]
-    {
-        let mut harness = Harness::new(registry());
-        for partition in partitions {
+    for step in 0..80 {
+        let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence, records: ids.records(&mut random) };
+        let committed = Vec::from_iter((0..PARTITIONS).filter(|partition| step & 1 << partition != 0));
+        for &partition in &committed {
             harness.feed(partition, &sent);
         }
 
-        let frame = harness.call("PutAnywhere", Target::All, PayloadKind::Ingest, retry.bytes.clone());
-        let reply: Appended = decode_response(frame).expect("the server responds");
-        assert_eq!(reply.admission, expected);
-        assert_eq!(harness.applied(first), 1);
+        let mut moved = sent.clone();
+        for record in &mut moved.records {
+            record.partition = random.random_range(0..PARTITIONS);
+        }
+        let mut retry = IngestWriter { bytes: Harness::encode_part(Target::All, &moved), records: 1 };
+        retry.set_routing(1);
+
+        let missing = sent.records.iter().filter(|record| !committed.contains(&record.partition));
+        let mut dead_letters = missing.filter(|record| record.fails).count() as u32;
+        for is_new in [committed.is_empty(), false] {
+            let frame = harness.call("PutAnywhere", Target::All, PayloadKind::Ingest, retry.bytes.clone());
+            let reply: Appended = decode_response(frame).expect("the server responds");
+            assert_eq!(
+                (reply.admission == Admission::New, reply.base_offset, reply.failed_records),
+                (is_new, sequence.into(), std::mem::take(&mut dead_letters)),
+                "step {step}"
+            );
+        }
+
+        for record in sent.records.iter().filter(|record| !record.fails) {
+            expected[usize::from(record.partition)] += 1;
+        }
+        assert_eq!([0, 1, 2].map(|partition| harness.applied(partition)), expected, "step {step}");
+        sequence += sent.records.len() as i32;
     }
+
+    let shares = harness.registry.catalog().find("TOLLGATE_PRODUCER_SHARES").expect("the table exists");
+    assert!(
+        harness.engine.partitions().all(|partition| partition.store().count(shares) <= DEDUP_WINDOW as u64)
+    );
+}
+
+/// Release 0.1.0 does not store which records a share had.
+#[test]
+fn rerouted_retry_is_rejected_if_its_applied_records_are_unknown() {
+    let records = vec![Record { id: 1, partition: Ring::new(PARTITIONS).partition_of_int(1), fails: false }];
+    let first = records[0].partition;
+    let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence: 0, records };
+    let mut harness = Harness::new(registry());
+    harness.feed(first, &sent);
+
+    let shares = harness.registry.catalog().find("TOLLGATE_PRODUCER_SHARES").expect("the table exists");
+    let key = [Value::BigInt(TOPIC), Value::Integer(0), Value::BigInt(5), Value::Integer(0)];
+    let partition = harness.engine.partition_mut(first).expect("no job holds the partition");
+    assert_eq!(dynamic::delete(partition.store_mut(), shares, &key), Ok(true));
+
+    let mut retry = IngestWriter { bytes: Harness::encode_part(Target::All, &sent), records: 1 };
+    retry.set_routing(1);
+    let frame = harness.call("PutAnywhere", Target::All, PayloadKind::Ingest, retry.bytes);
+    let reply: Appended = decode_response(frame).expect("the server responds");
+    assert_eq!((reply.admission, harness.applied(first)), (Admission::Torn, 1));
 }
 
 /// Sends a random mix of new batches, duplicates, sequence gaps and epoch changes. Batches that are split
@@ -426,7 +471,9 @@ fn batch_admission_matches_model() {
             // Only a run of whole batches lets the partitions delegate a producer to its home.
             let is_multi_partition = random.random_ratio(if seed % 2 == 0 { 2 } else { 5 }, 6);
             if is_multi_partition {
-                let result = harness.ingest("PutAnywhere", Target::All, &batch);
+                // A retry for a single-partition procedure is not split either.
+                let procedure = if step % 5 == 0 { "Put" } else { "PutAnywhere" };
+                let result = harness.ingest(procedure, Target::All, &batch);
                 let expected = oracle.feed_all(&batch);
                 assert_eq!(result, expected, "seed {seed}, step {step}: {batch:?}");
                 *results.entry(result[0]).or_default() += 1;

@@ -2,6 +2,7 @@
 
 use crate::{
     KafkaContext,
+    attempts::Attempts,
     batch_cache::BatchCache,
     coordinator::Coordinator,
     login_delay::RecentFailures,
@@ -30,6 +31,7 @@ pub(crate) struct KafkaBroker {
     pub(crate) topics: Topics,
     pub(crate) groups: Coordinator,
     pub(crate) batch_cache: BatchCache,
+    pub(crate) attempts: Attempts,
     pub(crate) recent_failures: RecentFailures,
     /// Producer IDs that are reserved but not yet assigned.
     producer_ids: Mutex<Range<i64>>,
@@ -76,6 +78,7 @@ impl KafkaBroker {
             topics,
             groups,
             batch_cache: BatchCache::default(),
+            attempts: Attempts::default(),
             recent_failures: RecentFailures::default(),
             producer_ids: Mutex::new(0..0),
             admin_lock: tokio::sync::Mutex::default(),

@@ -12,18 +12,21 @@ use std::{collections::BTreeSet, sync::Arc};
 use tollgate_config::limits;
 use tollgate_engine::{
     call::{Call, PartitionId, Target},
-    ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter},
+    ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter, SPLIT_RECORDS_MAX},
 };
 use tollgate_formats::Decoder;
 use tollgate_node::calls::system::{CallHandle, SystemCalls};
-use tollgate_procedures::{Kind, builtin::logs::Appended};
+use tollgate_procedures::{
+    Kind,
+    builtin::{logs::Appended, producers::ProducerBatch},
+};
 use tollgate_protocol::kafka::{
     messages::ErrorCode,
     records::{Batch, Records},
 };
 use tollgate_rules::OnError;
 use tollgate_services::records::{RecordReader, SourceRecord, UnknownSchema, encode_header};
-use tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX;
+use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
 /// Maximum number of undecodable records listed in an error response.
 const RECORD_ERRORS_MAX: usize = 100;
@@ -48,10 +51,18 @@ pub(crate) struct Inbound<'a> {
 
 /// The result of converting a batch to calls.
 pub(crate) enum AddOutcome {
-    /// The added calls, and the index of the call that assigns the batch's offset.
-    Calls { handles: Vec<CallHandle<Appended>>, offset_call_index: usize },
+    Calls(BatchCalls),
     /// No calls were added, because these schemas must be fetched first.
     UnknownSchemas(BTreeSet<u32>),
+}
+
+/// The calls that process one batch.
+pub(crate) struct BatchCalls {
+    pub(crate) handles: Vec<CallHandle<Appended>>,
+    /// The index of the call that assigns the batch's offset.
+    pub(crate) offset_call_index: usize,
+    /// The batch, if it has sequence numbers and runs its procedure in one transaction.
+    pub(crate) unsplit: Option<ProducerBatch>,
 }
 
 /// A batch's records grouped by target: one ingest batch per partition, or a single one for a multi-partition
@@ -62,6 +73,10 @@ struct IngestBatches<'a> {
     writers: Vec<(Target, Option<IngestWriter>)>,
     /// Bytes written since memory was last reserved.
     unreserved_bytes: usize,
+    /// The offset and the partition of the latest call.
+    last_call: Option<(i64, PartitionId)>,
+    /// Whether a record has events in several partitions.
+    has_divided_record: bool,
 }
 
 impl<'a> IngestBatches<'a> {
@@ -78,11 +93,14 @@ impl<'a> IngestBatches<'a> {
         };
         let heads = writers.iter().flat_map(|(_, writer)| writer);
         let unreserved_bytes = heads.map(|writer| writer.bytes.len() + size_of::<Call>()).sum();
-        IngestBatches { head, writers, unreserved_bytes }
+        IngestBatches { head, writers, unreserved_bytes, last_call: None, has_divided_record: false }
     }
 
     fn push(&mut self, record: &IngestRecord<'_>) {
         self.head.route(record);
+        if let Some((offset, partition)) = self.last_call.replace((record.offset, record.partition)) {
+            self.has_divided_record |= offset == record.offset && partition != record.partition;
+        }
 
         let writer = match &mut self.writers[..] {
             [(Target::All, writer)] => writer,
@@ -93,6 +111,21 @@ impl<'a> IngestBatches<'a> {
         let before = writer.bytes.len();
         writer.push(record);
         self.unreserved_bytes += writer.bytes.len() - before;
+    }
+
+    /// Returns whether each partition could record its share as a list of offsets.
+    fn can_be_split(&self) -> bool {
+        self.writers[0].0 != Target::All && !self.has_divided_record && self.head.count <= SPLIT_RECORDS_MAX
+    }
+
+    /// Combines the shares into one batch for all partitions. The records of each partition keep their order.
+    fn merge(&mut self) {
+        let shares = self.writers.drain(..).filter_map(|(_, share)| share);
+        let whole = shares.reduce(|mut whole, share| {
+            whole.append(&share);
+            whole
+        });
+        self.writers.push((Target::All, whole));
     }
 
     /// Reserves memory for the records written so far, and for their copy in the request's calls.
@@ -148,6 +181,15 @@ impl Inbound<'_> {
         }
 
         batches.reserve(budget).await?;
+        let unsplit = batches.head.producer_batch().filter(|batch| {
+            // Claim every batch, so that the position is current if a deployment makes them splittable.
+            let is_first_attempt = self.broker.attempts.claim(batch, clock::now());
+            !(is_first_attempt && batches.can_be_split())
+        });
+        if unsplit.is_some() {
+            batches.merge();
+        }
+
         calls.reserve(
             batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
         );
@@ -163,7 +205,7 @@ impl Inbound<'_> {
             handles.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch)?);
         }
 
-        Ok(AddOutcome::Calls { handles, offset_call_index })
+        Ok(AddOutcome::Calls(BatchCalls { handles, offset_call_index, unsplit }))
     }
 
     fn head(&self, home: PartitionId) -> IngestHeader<'_> {

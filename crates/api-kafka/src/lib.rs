@@ -9,6 +9,7 @@
 
 mod access;
 mod admin;
+mod attempts;
 mod batch_cache;
 mod broker;
 mod compaction;

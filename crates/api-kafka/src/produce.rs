@@ -5,8 +5,9 @@
 
 use crate::{
     access,
+    attempts::Attempts,
     broker::KafkaBroker,
-    inbound::{self, AddOutcome, Inbound},
+    inbound::{self, AddOutcome, BatchCalls, Inbound},
     produce_budget::ProduceBudget,
     schemas,
     settings::BATCH_BYTES_MAX,
@@ -28,7 +29,7 @@ use tollgate_node::{
 };
 use tollgate_procedures::builtin::{
     logs::{Appended, LogAppend},
-    producers::{self, Admission},
+    producers::Admission,
 };
 use tollgate_protocol::kafka::{
     messages::{
@@ -48,6 +49,7 @@ const ACKS: [i16; 3] = [0, 1, -1];
 
 /// A produce request whose records are in flight.
 pub(crate) struct PendingProduce {
+    broker: Arc<KafkaBroker>,
     topics: Vec<(String, Vec<PartitionProduce>)>,
     results: Result<Pending, AdmissionError>,
     expects_response: bool,
@@ -66,10 +68,8 @@ pub(crate) struct PartitionProduce {
 
 enum Outcome {
     Rejected(ProduceError),
-    /// The calls that process the records, and the index of the call that assigns the offset.
     InFlight {
-        calls: Vec<CallHandle<Appended>>,
-        offset_call_index: usize,
+        calls: BatchCalls,
         /// The append time, if the topic uses `LogAppendTime`.
         append_time_ms: Option<i64>,
         /// The number of records that become procedure calls. Each is recorded with the latency of the whole
@@ -189,6 +189,7 @@ pub(crate) async fn start(
     let latency = broker.context.latency.clone();
 
     PendingProduce {
+        broker: broker.clone(),
         topics,
         results,
         expects_response: request.acks != 0,
@@ -215,7 +216,7 @@ async fn add_partition_calls(
     let mut append_time_ms = None;
     let mut procedure_calls = 0;
 
-    let (calls, offset_call_index) = match &topic.content {
+    let calls = match &topic.content {
         Content::Stream(_) => {
             let text = format!("topic {} is read-only; only procedures can write to its stream", topic.name);
             return Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, text));
@@ -235,7 +236,7 @@ async fn add_partition_calls(
             append_time_ms = uses_append_time.then(|| clock::wall_us() / 1000);
             let batch = append_time_ms.map_or(batch.clone(), |time_ms| batch.appended_at(time_ms));
             let call = append(broker, calls, topic, data.index, &batch)?;
-            (vec![call], 0)
+            BatchCalls { handles: vec![call], offset_call_index: 0, unsplit: None }
         }
         Content::Procedure(procedure) => {
             procedure_calls = batch.head.record_count.unsigned_abs();
@@ -259,7 +260,7 @@ async fn add_partition_calls(
         }
     };
 
-    Ok(Outcome::InFlight { calls, offset_call_index, append_time_ms, procedure_calls })
+    Ok(Outcome::InFlight { calls, append_time_ms, procedure_calls })
 }
 
 fn is_large(records: &Records) -> bool {
@@ -271,10 +272,10 @@ async fn add_procedure_calls(
     mut inbound: Inbound<'_>,
     calls: &mut SystemCalls<'_>,
     budget: &mut ProduceBudget,
-) -> Result<(Vec<CallHandle<Appended>>, usize), ProduceError> {
+) -> Result<BatchCalls, ProduceError> {
     loop {
         match inbound.add_to(calls, budget).await? {
-            AddOutcome::Calls { handles, offset_call_index } => return Ok((handles, offset_call_index)),
+            AddOutcome::Calls(added) => return Ok(added),
             AddOutcome::UnknownSchemas(ids) => {
                 assert!(!inbound.schemas_fetched, "schemas are fetched at most once per batch");
                 let decoder = Arc::make_mut(&mut inbound.decoder);
@@ -381,7 +382,7 @@ impl PendingProduce {
             name,
             partition_responses: parts
                 .into_iter()
-                .map(|part| part.response(&mut results, &mut procedure_calls))
+                .map(|part| part.response(&self.broker.attempts, &mut results, &mut procedure_calls))
                 .collect(),
         });
 
@@ -409,37 +410,39 @@ impl PartitionProduce {
     /// rejected or is a duplicate.
     fn response(
         mut self,
+        attempts: &Attempts,
         results: &mut Result<CallResults, AdmissionError>,
         total_calls: &mut u32,
     ) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
-        let response = self.build_response(results, total_calls);
+        let response = self.build_response(attempts, results, total_calls);
         spans.end(response.error);
         response
     }
 
     fn build_response(
         self,
+        attempts: &Attempts,
         results: &mut Result<CallResults, AdmissionError>,
         total_calls: &mut u32,
     ) -> PartitionProduceResponse {
         match self.outcome {
             Outcome::Rejected(rejection) => error_response(self.index, rejection),
-            Outcome::InFlight { calls, offset_call_index, append_time_ms, procedure_calls } => {
+            Outcome::InFlight { calls, append_time_ms, procedure_calls } => {
                 // If any call failed, report the first error so that the producer retries the whole batch.
                 let appended: Result<Vec<_>, _> =
-                    calls.into_iter().map(|call| append_result(results, call)).collect();
+                    calls.handles.into_iter().map(|call| append_result(results, call)).collect();
                 let assigned = match appended {
-                    Ok(appended) if producers::is_torn(appended.iter().map(|share| share.admission)) => {
-                        return error_response(self.index, torn_batch());
-                    }
-                    Ok(mut appended) => appended.swap_remove(offset_call_index),
+                    Ok(mut appended) => appended.swap_remove(calls.offset_call_index),
                     Err(rejection) => return error_response(self.index, rejection),
                 };
 
                 let is_new = assigned.admission == Admission::New;
                 if is_new {
                     *total_calls = total_calls.saturating_add(procedure_calls);
+                    if let Some(batch) = &calls.unsplit {
+                        attempts.confirm(batch, clock::now());
+                    }
                 }
 
                 PartitionProduceResponse {
@@ -478,8 +481,8 @@ fn append_result(
 
 /// Returns the error for a torn batch. Its code is not retriable, and does not claim that nothing was stored.
 fn torn_batch() -> ProduceError {
-    let text = "the batch was partly applied before a deployment changed the partitioning of its records, \
-                so some may be missing or repeated; check them before you send them again";
+    let text = "release 0.1.0 applied a part of the batch before the partitioning of its records changed, \
+                so some may be missing; check them before you send them again";
     ProduceError::new(ErrorCode::UnknownServerError, text)
 }
 

@@ -1,7 +1,7 @@
 //! The in-memory encoding of an *ingest batch*, which a front end passes to the engine. It is never stored.
 //!
 //! An ingest batch contains the records of one Kafka batch that belong to one partition, or all of the
-//! records if their procedure is multi-partition. Each record is a call. The calls commit in one transaction,
+//! records if the batch is not split. Each record is a call. The calls commit in one transaction,
 //! together with the producer's sequence state.
 //!
 //! A batch of an import contains records of several topic partitions, and targets all data partitions even if
@@ -37,7 +37,12 @@
 //! Integers are little-endian. A length of -1 means null.
 
 use crate::call::PartitionId;
+use tollgate_procedures::builtin::producers::ProducerBatch;
 use tollgate_registry::registry::ProcedureId;
+
+/// Maximum number of records in a batch of an idempotent producer that is split. A partition stores their
+/// offsets in 16 bits.
+pub const SPLIT_RECORDS_MAX: i32 = 1 << 16;
 
 /// The header that precedes the records of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +66,12 @@ pub struct IngestHeader<'a> {
 }
 
 impl IngestHeader<'_> {
+    /// Returns the batch's sequence information, or `None` if the producer is not idempotent.
+    pub fn producer_batch(&self) -> Option<ProducerBatch> {
+        let IngestHeader { topic, part, producer, epoch, sequence, count, routing, .. } = *self;
+        (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count, routing })
+    }
+
     /// Adds a record to the routing hash. The hash is stored, so its function (FNV-1a) must not change.
     pub fn route(&mut self, record: &IngestRecord<'_>) {
         for word in [record.offset as u32, u32::from(record.partition)] {
@@ -139,6 +150,13 @@ impl IngestWriter {
         self.bytes[..size_of::<u32>()].copy_from_slice(&routing.to_le_bytes());
     }
 
+    /// Appends the records of another share of the same Kafka batch.
+    pub fn append(&mut self, share: &IngestWriter) {
+        let (_, records) = IngestReader::new(&share.bytes);
+        self.bytes.extend_from_slice(records.rest);
+        self.records += share.records;
+    }
+
     pub fn push(&mut self, record: &IngestRecord<'_>) {
         self.records += 1;
         let out = &mut self.bytes;
@@ -202,6 +220,11 @@ impl<'a> IngestReader<'a> {
         let length = u16::from_le_bytes(reader.read_array());
         header.topic_name = text(reader.bytes(usize::from(length)));
         (header, reader)
+    }
+
+    /// Returns whether no record is left.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
     }
 
     fn read_array<const N: usize>(&mut self) -> [u8; N] {

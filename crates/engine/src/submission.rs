@@ -125,6 +125,11 @@ fn ingest_keys(
 ) -> Option<Keys> {
     let (header, mut records) = IngestReader::new(bytes);
 
+    // The producer's other batches are split, and so are ordered only by their partitions.
+    if !header.is_import && matches!(registered.procedure.code, Code::Single(_)) {
+        return None;
+    }
+
     // This key keeps the batches of a topic partition in order, even if their records are unrelated.
     let mut order = Footprint::default();
     order.add_in(header.home, (header.topic, header.part));

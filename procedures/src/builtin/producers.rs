@@ -43,20 +43,17 @@ message! {
         Fenced,
         /// The batch is a duplicate, but its records now belong to other data partitions.
         Rerouted,
-        /// Only some data partitions had applied the batch before it was rerouted.
+        /// Only some data partitions had applied the batch before it was rerouted, and it is unknown which of
+        /// its records they had. Release 0.1.0 does not store that.
         Torn,
     }
 }
 
-/// Returns whether the results of all shares of a batch show that it is [torn](Admission::Torn). It is then
-/// unknown which of its records have been applied.
-pub fn is_torn(mut shares: impl Iterator<Item = Admission> + Clone) -> bool {
-    shares.clone().any(|share| share == Admission::Rerouted)
-        && shares.any(|share| share != Admission::Rerouted)
-}
-
 /// The base offset of a batch that was not assigned one.
 pub const NO_OFFSET: i64 = -1;
+
+/// The base offset that a partition other than the home records if it had no record of a split batch.
+pub const EMPTY_SHARE: i64 = -2;
 
 /// An accepted batch. It is encoded in 20 little-endian bytes: 8 for the sequence numbers, 4 for the
 /// routing hash and 8 for the offset.
@@ -77,9 +74,14 @@ impl ProducerBatch {
         // Sequence numbers wrap around to 0 after `i32::MAX`.
         (i64::from(self.sequence) + i64::from(self.count) - 1).rem_euclid(1 << 31) as i32
     }
+
+    /// Returns the sequence number with which the producer's next batch starts.
+    pub fn next_sequence(&self) -> i32 {
+        self.last().checked_add(1).unwrap_or(0)
+    }
 }
 
-/// Checks a batch against its producer's state. Also returns the original base offset of a duplicate.
+/// Checks a batch against its producer's state. Also returns the recorded base offset of a duplicate.
 pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
     let stored = tx.read();
     let Some(stored) = stored.tollgate_producers().get(incoming.topic, incoming.part, incoming.producer)
@@ -111,8 +113,13 @@ pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
     (admission, NO_OFFSET)
 }
 
-/// Records an accepted batch and its base offset.
-pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Result<(), WriteError> {
+/// Records an accepted batch and its base offset. Returns the first sequence number of the batch of the same
+/// epoch that it displaces, if any.
+pub fn record(
+    tx: &mut Tx<'_>,
+    incoming: &ProducerBatch,
+    base_offset: i64,
+) -> Result<Option<i32>, WriteError> {
     let mut batches: Vec<AcceptedBatch> = Vec::with_capacity(BATCHES_RETAINED + 1);
     let read = tx.read();
     let stored = read.tollgate_producers().get(incoming.topic, incoming.part, incoming.producer);
@@ -127,8 +134,9 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         routing: incoming.routing,
         base_offset,
     });
-    let retained = &batches[batches.len().saturating_sub(BATCHES_RETAINED)..];
-    write(tx, incoming, incoming.epoch, retained, delegated_at)
+    let (displaced, retained) = batches.split_at(batches.len().saturating_sub(BATCHES_RETAINED));
+    write(tx, incoming, incoming.epoch, retained, delegated_at)?;
+    Ok(displaced.first().map(|batch| batch.first))
 }
 
 fn write(

@@ -168,7 +168,13 @@ fn every_system_table_has_a_placement() {
             ["TOLLGATE_CASES", "TOLLGATE_CASE_COUNTS", "TOLLGATE_COMMENTS"].contains(&&*table.name);
         let is_dropped = is_rebuilt
             || is_orphaned
-            || ["TOLLGATE_PRODUCERS", "TOLLGATE_EXPORTS", "TOLLGATE_CONTROL_DRAWS"].contains(&&*table.name);
+            || [
+                "TOLLGATE_PRODUCERS",
+                "TOLLGATE_PRODUCER_SHARES",
+                "TOLLGATE_EXPORTS",
+                "TOLLGATE_CONTROL_DRAWS",
+            ]
+            .contains(&&*table.name);
         assert_eq!(
             stores.iter().all(|store| rows(store, &table.name).is_empty()),
             is_dropped,

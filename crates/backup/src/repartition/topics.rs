@@ -20,8 +20,9 @@ use tollgate_schema::{
 const LOGS: &str = "TOLLGATE_LOGS";
 const BATCHES: &str = "TOLLGATE_BATCHES";
 const PRODUCERS: &str = "TOLLGATE_PRODUCERS";
-/// The tables that this module moves.
-pub(super) const TABLES: &[&str] = &[LOGS, BATCHES, PRODUCERS];
+const PRODUCER_SHARES: &str = "TOLLGATE_PRODUCER_SHARES";
+/// The tables that this module moves or drops.
+pub(super) const TABLES: &[&str] = &[LOGS, BATCHES, PRODUCERS, PRODUCER_SHARES];
 
 /// A topic whose definition is in the database. Those from the configuration file are unknown here.
 pub(super) struct StoredTopic {

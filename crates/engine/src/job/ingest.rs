@@ -2,24 +2,28 @@
 //!
 //! Each record is a call that succeeds or fails independently. All records commit together with the
 //! producer's sequence state, so a retried batch is not executed twice.
+//!
+//! The Kafka port splits only the first attempt of a batch. A retry locks all partitions, and runs the
+//! records that none of them has applied.
 
 use super::{
     Job, Request, Restart, Scope,
     transaction::{Rollback, check_effect_bytes},
 };
 use crate::{
-    call::{Call, Target},
+    call::{Call, PartitionId, Target},
     ingest_batch::{IngestCall, IngestHeader, IngestReader, IngestRecord},
     partition::{
         CallOutcome,
-        ingest::{DeadLetter, producer_batch, write_reply},
+        ingest::{DeadLetter, write_reply},
     },
     prefetch::{UpcomingCall, prefetch_rows},
-    submission,
+    shares, submission,
 };
+use std::collections::BTreeSet;
 use tollgate_procedures::{
     Abort, Footprint, PartitionSet,
-    builtin::producers::{self, Admission, NO_OFFSET},
+    builtin::producers::{self, Admission, EMPTY_SHARE, NO_OFFSET},
     procedure::Code,
     transaction::Decision,
 };
@@ -56,9 +60,14 @@ impl Job {
             return Ok(());
         }
 
-        if producers::is_torn(shares.iter().map(|(admission, _)| *admission)) {
-            write_reply(&mut self.replies.bytes, call, (Admission::Torn, NO_OFFSET), 0);
-            return Ok(());
+        let is_duplicate = shares.iter().any(|(admission, _)| *admission != Admission::New);
+        let mut applied = None;
+        if find(Admission::Rerouted).is_some() && find(Admission::New).is_some() {
+            applied = self.applied_offsets(&header, owners, &shares);
+            if applied.is_none() {
+                write_reply(&mut self.replies.bytes, call, (Admission::Torn, NO_OFFSET), 0);
+                return Ok(());
+            }
         }
 
         // Duplicates store nothing, so they are acknowledged even during a shortage.
@@ -66,8 +75,12 @@ impl Job {
             return Err(Abort::Write(WriteError::NoSpace).into());
         }
 
-        // A retry runs only the shares that the earlier attempt did not commit (invariant 25).
-        let mut records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
+        // A retry runs only the records that the earlier attempt did not commit (invariant 25).
+        let split = (!is_multi).then(|| records.clone());
+        let mut records = records.filter(|record| match &applied {
+            Some(offsets) => !offsets.contains(&record.offset),
+            None => shares[share_of(record.partition)].0 == Admission::New,
+        });
         let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
         let mut narrow = Scope::default();
         let mut group = Vec::new();
@@ -97,7 +110,7 @@ impl Job {
                 };
                 let queued_us = header.is_import.then(|| record.timestamp_ms.saturating_mul(1000));
 
-                // In the batch of an import, a single-partition procedure runs in its record's partition.
+                // In a batch that is not split, a single-partition procedure runs in its record's partition.
                 let is_single = is_multi && matches!(registered.procedure.code, Code::Single(_));
                 let target = if is_single { Target::Partition(record.partition) } else { call.target };
                 let call = &Call { procedure: registered.id, target, ..call.clone() };
@@ -112,17 +125,47 @@ impl Job {
         check_effect_bytes(self.effect_bytes(scope))?;
         for ((id, share), letters) in owners.iter().zip(&mut shares).zip(&letters) {
             if let (Admission::New, base_offset) = share {
-                *base_offset = self.partition(*id).finish_share(&header, letters, is_delegated, now_us)?;
+                *base_offset =
+                    self.partition(*id).finish_share(&header, split.clone(), is_delegated, now_us)?;
             }
+            self.partition(*id).store_dead_letters(&header, letters, now_us)?;
         }
 
-        if is_multi && !is_delegated {
+        // The next batch for a single-partition procedure is split, which would end the delegation.
+        if is_multi && !is_delegated && matches!(registered.procedure.code, Code::Multi(_)) {
             self.delegate(request, &header)?;
         }
 
         let failed_records = letters.iter().map(Vec::len).sum::<usize>() as u32;
-        write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)], failed_records);
+        let outcome = match shares[share_of(header.home)] {
+            // The Kafka port relies on a new batch being new in every partition.
+            (Admission::New, base_offset) if is_duplicate => (Admission::Repeated, base_offset),
+            outcome => outcome,
+        };
+        write_reply(&mut self.replies.bytes, call, outcome, failed_records);
         Ok(())
+    }
+
+    /// Returns the offsets of the records that the split attempt of a batch has applied, or `None` if a
+    /// partition has not stored them. `admissions` has the result of checking the batch in each of `owners`.
+    #[cold]
+    fn applied_offsets(
+        &mut self,
+        header: &IngestHeader<'_>,
+        owners: &[PartitionId],
+        admissions: &[(Admission, i64)],
+    ) -> Option<BTreeSet<i64>> {
+        let batch =
+            header.producer_batch().expect("only the batches of an idempotent producer are duplicates");
+        let mut applied = BTreeSet::new();
+
+        for (&id, &(admission, base_offset)) in owners.iter().zip(admissions) {
+            if admission != Admission::New && base_offset != EMPTY_SHARE {
+                applied.extend(shares::offsets(self.partition(id).store(), &batch)?);
+            }
+        }
+
+        Some(applied)
     }
 
     /// Returns whether the home partition alone tracks the producer for this batch. If not, ensures that the
@@ -132,7 +175,7 @@ impl Job {
         request: &Request<'_>,
         header: &IngestHeader<'_>,
     ) -> Result<bool, Rollback> {
-        let Some(batch) = &producer_batch(header) else { return Ok(false) };
+        let Some(batch) = &header.producer_batch() else { return Ok(false) };
         let Request { call, scope, now_us, .. } = *request;
         let mut delegated_at = |id| producers::delegated_at(&self.partition(id).system_tx(now_us), batch);
 
@@ -163,7 +206,7 @@ impl Job {
 
     /// Delegates the producer's state to the home partition if all partitions agree on it.
     fn delegate(&mut self, request: &Request<'_>, header: &IngestHeader<'_>) -> Result<(), Abort> {
-        let Some(batch) = &producer_batch(header) else { return Ok(()) };
+        let Some(batch) = &header.producer_batch() else { return Ok(()) };
         let Request { scope, now_us, .. } = *request;
         debug_assert!(self.is_all(scope), "a partition would miss the batch");
 

@@ -5,6 +5,7 @@ use crate::{
     call::Call,
     failure::Failure,
     ingest_batch::{IngestHeader, IngestReader, IngestRecord},
+    shares,
 };
 use std::borrow::Cow;
 use tollgate_procedures::{
@@ -12,7 +13,7 @@ use tollgate_procedures::{
     builtin::{
         FIRST_TABLES,
         logs::{self, Appended},
-        producers::{self, Admission, NO_OFFSET, ProducerBatch},
+        producers::{self, Admission, EMPTY_SHARE, NO_OFFSET},
     },
 };
 use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
@@ -67,15 +68,10 @@ pub(crate) fn write_reply(
 ) {
     let start = response::begin_success(out);
     let mut results = Results::new(out);
+    let base_offset = if base_offset == EMPTY_SHARE { NO_OFFSET } else { base_offset };
     results.message(&Appended { admission, base_offset, first_offset: 0, failed_records });
     let tables = results.tables();
     response::end_success(out, start, call.handle, tables);
-}
-
-/// Returns the batch's sequence information, or `None` if the producer is not idempotent.
-pub(crate) fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
-    let IngestHeader { topic, part, producer, epoch, sequence, count, routing, .. } = *header;
-    (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count, routing })
 }
 
 impl Partition {
@@ -89,15 +85,15 @@ impl Partition {
     /// returns the original base offset.
     pub(crate) fn admit(&mut self, header: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
         let tx = self.system_tx(now_us);
-        producer_batch(header).map_or((Admission::New, NO_OFFSET), |batch| producers::admit(&tx, &batch))
+        header.producer_batch().map_or((Admission::New, NO_OFFSET), |batch| producers::admit(&tx, &batch))
     }
 
-    /// Records this partition's share of a batch as processed and writes its dead letters. Returns the base
-    /// offset on the batch's home partition, and `NO_OFFSET` elsewhere.
+    /// Records this partition's share of a batch as processed. `split` has its records if the share commits
+    /// by itself. Returns the base offset, which is negative except in the batch's home partition.
     pub(crate) fn finish_share(
         &mut self,
         header: &IngestHeader<'_>,
-        letters: &[DeadLetter<'_>],
+        split: Option<IngestReader<'_>>,
         is_delegated: bool,
         now_us: i64,
     ) -> Result<i64, Abort> {
@@ -111,15 +107,40 @@ impl Partition {
             base_offset = logs::advance(&mut tx, log, header.count, 0)?;
             logs::discard_records(&mut tx, log)?;
         }
-        if let Some(batch) = producer_batch(header).filter(|_| header.home == id || !is_delegated) {
-            producers::record(&mut tx, &batch, base_offset)?;
+
+        let Some(batch) = header.producer_batch().filter(|_| header.home == id || !is_delegated) else {
+            return Ok(base_offset);
+        };
+
+        // Most shares of a small batch are empty, and a row for each would double their cost.
+        if header.home != id && split.as_ref().is_some_and(IngestReader::is_empty) {
+            base_offset = EMPTY_SHARE;
         }
 
-        if let Some(dead_letters) = header.dead_letters {
-            write_dead_letters(&mut tx, header, (dead_letters, i32::from(id)), letters)?;
+        let at_us = tx.now_us();
+        if let Some(displaced) = producers::record(&mut tx, &batch, base_offset)? {
+            shares::forget(&mut self.store, &batch, displaced)?;
+        }
+        if let Some(records) = split.filter(|_| base_offset != EMPTY_SHARE) {
+            // A record with several events has a call for each, all of which are in this share.
+            let mut offsets = Vec::from_iter(records.map(|record| record.offset));
+            offsets.dedup();
+            shares::record(&mut self.store, &batch, &offsets, at_us)?;
         }
 
         Ok(base_offset)
+    }
+
+    /// Stores the dead letters of the records that this partition owns, unless their topic discards them.
+    pub(crate) fn store_dead_letters(
+        &mut self,
+        header: &IngestHeader<'_>,
+        letters: &[DeadLetter<'_>],
+        now_us: i64,
+    ) -> Result<(), Abort> {
+        let Some(topic) = header.dead_letters.filter(|_| !letters.is_empty()) else { return Ok(()) };
+        let log = (topic, i32::from(self.id));
+        write_dead_letters(&mut self.system_tx(now_us), header, log, letters)
     }
 }
 
