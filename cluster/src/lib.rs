@@ -20,4 +20,6 @@ pub mod snapshot;
 mod version;
 
 pub use database_id::DatabaseId;
-pub use version::{FORMAT_VERSION, UnsupportedVersion, check_version};
+pub use version::{
+    FORMAT_VERSION, LAYOUT_VERSION, PREVIOUS_FORMAT_VERSION, UnsupportedVersion, check_version,
+};

@@ -1,9 +1,19 @@
 //! The format version of data directories, log segments, snapshots, backups and peer connections.
 
-/// The format version that this build reads and writes. Development builds used lower numbers.
-pub const FORMAT_VERSION: u32 = 17;
+/// The highest format version that this build supports. A data directory, its backups and its greetings get
+/// it before they have data that the previous release would misread.
+pub const FORMAT_VERSION: u32 = 18;
 
-/// The error for data or a peer whose version is not [`FORMAT_VERSION`].
+/// The version in log segments, rounds, blocks and snapshot files, which is the latest that changed a layout.
+pub const LAYOUT_VERSION: u32 = 17;
+
+/// The format version of the previous release.
+pub const PREVIOUS_FORMAT_VERSION: u32 = 17;
+
+/// The format version of the first release. Only development builds used lower numbers.
+const FIRST_FORMAT_VERSION: u32 = 17;
+
+/// The error for data or a peer whose version this build does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unsupported format version {} (this build uses version {FORMAT_VERSION}); {}", self.0, self.remedy())]
 pub struct UnsupportedVersion(pub u32);
@@ -25,5 +35,9 @@ impl UnsupportedVersion {
 ///
 /// Fails unless this build supports the version.
 pub fn check_version(found: u32) -> Result<(), UnsupportedVersion> {
-    if found == FORMAT_VERSION { Ok(()) } else { Err(UnsupportedVersion(found)) }
+    if (FIRST_FORMAT_VERSION..=FORMAT_VERSION).contains(&found) {
+        Ok(())
+    } else {
+        Err(UnsupportedVersion(found))
+    }
 }

@@ -106,5 +106,16 @@ fn acknowledged_decisions_survive_rolling_upgrade_and_rollback() {
     }
 
     assert_eq!(upgrade.cluster.nodes[0].volt_sql("SELECT id FROM upgraded"), Some(Value::Integer(7)));
+    let has_new_version = upgrade.cluster_version() > old_version;
     verify(upgrade.audit, &mut upgrade.cluster);
+
+    if has_new_version {
+        for node in &mut upgrade.cluster.nodes {
+            node.kill();
+            node.program.clone_from(&old);
+            node.spawn();
+            assert!(!node.wait_for_exit().success());
+            node.wait_for_log("cannot open the data directory");
+        }
+    }
 }

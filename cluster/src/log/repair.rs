@@ -17,7 +17,7 @@ use super::scan::next_valid_record;
 use super::segment::{parse_segment_name, segment_name};
 use super::view::SnapshotMeta;
 use crate::DatabaseId;
-use crate::FORMAT_VERSION;
+use crate::LAYOUT_VERSION;
 
 /// The retained part of a segment.
 struct Segment {
@@ -83,7 +83,7 @@ impl<'a> Repair<'a> {
         let draft = self.directory.join("repair.tmp");
 
         let header =
-            SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.database };
+            SegmentHeader { version: LAYOUT_VERSION, number, first_sequence, database: self.database };
         let mut content = header.encode().to_vec();
         let mut buffer = Vec::new();
 
@@ -129,7 +129,7 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         let header = SegmentHeader::decode(&bytes).ok();
         // A file of another version or database is not corrupt, and must not be discarded.
         if header
-            .is_some_and(|found| found.version != FORMAT_VERSION || found.database.conflicts_with(database))
+            .is_some_and(|found| found.version != LAYOUT_VERSION || found.database.conflicts_with(database))
         {
             return Ok(Vec::new());
         }

@@ -8,7 +8,7 @@ use tollgate_disk::{Disk, DiskFile, write_zeros};
 
 use super::error::LogError;
 use super::format::{COUNT_MAX, SegmentHeader};
-use crate::FORMAT_VERSION;
+use crate::LAYOUT_VERSION;
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")
@@ -94,7 +94,7 @@ impl SparePool {
 
     /// Durably creates a segment from a spare, or from a new empty file if no spare is ready.
     pub(super) fn start_segment(&self, header: SegmentHeader) -> Result<Arc<dyn DiskFile>, LogError> {
-        assert_eq!(header.version, FORMAT_VERSION, "only the newest version is written");
+        assert_eq!(header.version, LAYOUT_VERSION, "only the newest version is written");
 
         let spare = self.pool().ready.pop();
         let spare_path = self.path(spare.unwrap_or_else(|| self.new_number()));

@@ -14,7 +14,7 @@ use super::{
     receipt::ReceiptFile,
     segment::{NewSpare, SparePool, segment_name},
 };
-use crate::{DatabaseId, FORMAT_VERSION, planted_bug::PlantedBug};
+use crate::{DatabaseId, LAYOUT_VERSION, planted_bug::PlantedBug};
 use std::{path::PathBuf, sync::Arc};
 use tollgate_disk::{Disk, DiskFile};
 
@@ -358,7 +358,7 @@ impl LogWriter {
         let number = self.metadata.segments.last_key_value().map_or(1, |(last, _)| last + 1);
         let first_sequence = self.metadata.last_sequence + 1;
         let header =
-            SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.config.database };
+            SegmentHeader { version: LAYOUT_VERSION, number, first_sequence, database: self.config.database };
         let file = self.spares.start_segment(header)?;
         self.metadata.index.add_segment(number, file.clone());
         self.metadata.add_segment(number, false);

@@ -10,7 +10,7 @@ use tollgate_disk::DataFile;
 
 use super::{Section, SnapshotHeader};
 use crate::log::{Membership, SnapshotMeta, read_u32, read_u64};
-use crate::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
+use crate::{DatabaseId, LAYOUT_VERSION, UnsupportedVersion, check_version};
 
 pub(super) const FILE_HEADER_BYTES: usize = 24;
 pub(super) const SECTION_HEADER_BYTES: usize = 24;
@@ -91,7 +91,7 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
     bytes[0..8].copy_from_slice(&FILE_MAGIC);
-    bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+    bytes[8..12].copy_from_slice(&LAYOUT_VERSION.to_le_bytes());
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
 
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);

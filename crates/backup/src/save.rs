@@ -142,7 +142,7 @@ fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target)
     let version = offer.version;
     let known = tollgate_cluster::FORMAT_VERSION;
     ensure!(
-        version == known,
+        tollgate_cluster::check_version(version).is_ok(),
         "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
          tollgate version as the node"
     );

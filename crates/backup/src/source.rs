@@ -73,7 +73,6 @@ impl Source {
         cluster_start_ms: i64,
         request: &Request,
     ) -> Result<Source> {
-        let identity = directory::identity_for_backup(data_dir)?;
         let existing: ExistingFiles<'_> =
             request.files.iter().map(|file| (file.name.as_str(), file)).collect();
         for _ in 0..ATTEMPTS_MAX {
@@ -105,14 +104,9 @@ impl Source {
                 files.insert(name, segment.file.clone());
             }
 
-            let offer = Offer {
-                version: tollgate_cluster::FORMAT_VERSION,
-                taken_us,
-                partitions,
-                cluster_start_ms,
-                identity,
-                files: offered,
-            };
+            // The version is read last, because it is raised before the files get data that needs it.
+            let (version, identity) = directory::identity_for_backup(data_dir)?;
+            let offer = Offer { version, taken_us, partitions, cluster_start_ms, identity, files: offered };
 
             let mut source = Source {
                 offer,

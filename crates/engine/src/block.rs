@@ -9,9 +9,9 @@
 //! | rest | effects (see `docs/internals/storage-format.md`) |
 
 use bytes::Bytes;
-use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_version};
 
-const VERSION: u8 = FORMAT_VERSION as u8;
+const VERSION: u8 = LAYOUT_VERSION as u8;
 const HEADER_BYTES: usize = 17;
 
 /// A decoded block.

@@ -19,7 +19,7 @@
 
 use crate::call::PartitionId;
 use bytes::{Buf, Bytes};
-use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_version};
 
 const HEADER_BYTES: usize = 3;
 const PART_HEADER_BYTES: usize = 7;
@@ -56,7 +56,7 @@ impl RoundWriter {
         let length = u32::try_from(receipts.len()).expect("receipts fit in a WAL record");
 
         let mut bytes = Vec::with_capacity(capacity);
-        bytes.push(FORMAT_VERSION as u8);
+        bytes.push(LAYOUT_VERSION as u8);
         bytes.extend_from_slice(&partitions.to_le_bytes());
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(receipts);

@@ -18,8 +18,9 @@ use tollgate_node::{
         port::{Ports, TlsFailureHook},
     },
     runtime::{
-        clock_monitor::ClockMonitor, disk_tier::DiskTier, executors::Executors, replication::Replication,
-        snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
+        clock_monitor::ClockMonitor, disk_tier::DiskTier, executors::Executors,
+        format_version::FormatVersion, replication::Replication, snapshot_thread::SnapshotTrigger,
+        status_board::StatusBoard, watchdog::Watchdog,
     },
     security::{Origin, Security, token_key::WrappingKey},
     settings::replicated::ReplicatedConfig,
@@ -50,6 +51,7 @@ pub(super) struct Core {
     pub(super) replication: Replication,
     /// `None` on a single node.
     pub(super) cluster: Option<Arc<Cluster>>,
+    pub(super) format: Arc<FormatVersion>,
     pub(super) board: Arc<StatusBoard>,
     pub(super) high_watermarks: Arc<HighWatermarks>,
     pub(super) watchdog: Arc<Watchdog>,
@@ -63,7 +65,8 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// Creates the core of a single node. A cluster member sets `cluster` before it creates the services.
+    /// Creates the core of a single node. A cluster member sets `cluster` and `format` before it creates the
+    /// services.
     pub(super) fn new(
         config: Config,
         identity: NodeIdentity,
@@ -99,6 +102,7 @@ impl Core {
         ));
 
         Ok(Core {
+            format: Arc::new(FormatVersion::read(&config.data_dir)?),
             config,
             data_config,
             identity,

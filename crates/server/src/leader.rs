@@ -54,7 +54,7 @@ pub(super) struct LeaderTasks {
     /// Whether this node's schemas and packs were not applied, because another node had newer ones when this
     /// leader epoch began.
     had_older_files: AtomicBool,
-    /// Whether the partitions write for members that run the previous release.
+    /// Whether the partitions also write for the previous release.
     is_upgrading: AtomicBool,
 }
 
@@ -271,6 +271,11 @@ impl LeaderTasks {
             );
         }
 
+        if let Err(error) = self.raise_format_version() {
+            tracing::warn!(
+                "{error:#}; idempotency keys are also stored in the old format until this succeeds"
+            );
+        }
         self.retain_sessions()?;
 
         let disk_rows_max = self.core.config.limits.transaction_disk_rows;
@@ -281,11 +286,20 @@ impl LeaderTasks {
         Ok(())
     }
 
-    /// Makes the partitions store replies in the format of the previous release too, for as long as a member
-    /// that runs it can become the leader.
+    /// Shuts out the previous release, unless a member still runs it.
+    fn raise_format_version(&self) -> Result<()> {
+        if self.core.cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_some()) {
+            return Ok(());
+        }
+
+        self.core.format.raise()
+    }
+
+    /// Makes the partitions store replies in the format of the previous release too, for as long as that
+    /// release can open the data.
     fn retain_sessions(&self) -> Result<()> {
-        let Core { data_config, cluster, executors, .. } = &*self.core;
-        let is_upgrading = cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_some());
+        let Core { data_config, format, executors, .. } = &*self.core;
+        let is_upgrading = !format.is_active();
         self.is_upgrading.store(is_upgrading, Relaxed);
 
         let rows = if is_upgrading { data_config.get().session_rows.max(1) } else { 0 };
@@ -298,9 +312,18 @@ impl LeaderTasks {
 
     /// Stops writing for the previous release once the last member has been upgraded.
     pub(super) fn finish_upgrade(&self) {
-        if self.is_upgrading.load(Relaxed)
-            && self.core.cluster.as_ref().is_some_and(|cluster| cluster.unfinished_upgrade().is_none())
+        if !self.is_upgrading.load(Relaxed) {
+            return;
+        }
+
+        // A deposed leader may have an outdated list of members.
+        if self.core.replication.leadership().is_serving
+            && let Err(error) = self.raise_format_version()
         {
+            tracing::debug!("{error:#}");
+        }
+
+        if self.core.format.is_active() {
             // This fails only at shutdown.
             let _ = self.retain_sessions();
         }

@@ -517,6 +517,7 @@ impl Threads {
                 executors.clone(),
             )?;
 
+            core.format = cluster.format.clone();
             core.cluster = Some(Arc::new(cluster));
             leader::check(&core, partitions[0].store())?;
         }

@@ -133,7 +133,7 @@ impl World {
 
     /// Occasionally flips a bit in the first round (log entry) of an encoded frame.
     pub(super) fn corrupt_in_transit(&mut self, frame: &Frame, bytes: &mut [u8]) {
-        const ROUND_HEADER: [u8; 3] = [tollgate_cluster::FORMAT_VERSION as u8, PARTITIONS as u8, 0];
+        const ROUND_HEADER: [u8; 3] = [tollgate_cluster::LAYOUT_VERSION as u8, PARTITIONS as u8, 0];
         const ROUND_BYTES_MIN: usize = 27;
 
         if self.chaos

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::FORMAT_VERSION;
+use crate::LAYOUT_VERSION;
 
 fn member_list() -> impl Strategy<Value = Vec<u64>> {
     proptest::collection::vec(any::<u64>(), 0..4)
@@ -133,7 +133,7 @@ proptest! {
 
     #[test]
     fn segment_header_round_trips(number in 0..=COUNT_MAX, first_sequence in 1..=COUNT_MAX) {
-        let header = SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) };
+        let header = SegmentHeader { version: LAYOUT_VERSION, number, first_sequence, database: DatabaseId(7) };
         prop_assert_eq!(SegmentHeader::decode(&header.encode()), Ok(header));
     }
 }
@@ -142,7 +142,7 @@ proptest! {
 fn out_of_range_numbers_are_rejected() {
     let header = |number, first_sequence| {
         SegmentHeader::decode(
-            &SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) }
+            &SegmentHeader { version: LAYOUT_VERSION, number, first_sequence, database: DatabaseId(7) }
                 .encode(),
         )
     };

@@ -27,6 +27,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cluster::log::{self, Position};
+use tollgate_node::runtime::directory::is_same_identity;
 
 /// Pieces below this size may be merged with the data that follows them.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
@@ -288,7 +289,7 @@ impl<'a> Copier<'a> {
         self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
 
         // The identity includes the cluster epoch.
-        self.last.take_if(|last| last.identity != files.offer().identity);
+        self.last.take_if(|last| !is_same_identity(&last.identity, &files.offer().identity));
         let has_same_log = self.last.as_ref().is_some_and(|last| {
             let end = last.files.iter().rfind(|file| file.segment().is_some());
 

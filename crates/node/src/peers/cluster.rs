@@ -14,6 +14,7 @@ use crate::{
     runtime::{
         directory::MemberIdentity,
         executors::{Executors, LocalCopy},
+        format_version::FormatVersion,
         replication::{Leadership, Replication},
     },
     settings::replicated::ReplicatedConfig,
@@ -54,6 +55,7 @@ pub struct Cluster {
     pub(super) connector: Connector,
     /// This node's profile.
     pub profile: Profile,
+    pub format: Arc<FormatVersion>,
     /// The cluster ID, set once the cluster is initialized.
     pub(super) id: OnceLock<u64>,
     pub(super) start_ms: i64,
@@ -113,6 +115,7 @@ impl Cluster {
             data_config,
             connector,
             profile,
+            format: Arc::new(FormatVersion::read(&config.data_dir)?),
             id: identity.map(|identity| OnceLock::from(identity.cluster)).unwrap_or_default(),
             start_ms,
             roster: Mutex::new(roster),
@@ -141,7 +144,12 @@ impl Cluster {
             others: members.into_iter().skip(1).map(|(_, profile)| profile).collect(),
         };
 
-        Greeting::new(purpose, self.id.get().map(introduction)).with_lineage(self.lineage())
+        Greeting {
+            protocol: self.format.get(),
+            purpose,
+            sender: self.id.get().map(introduction),
+            lineage: Some(self.lineage()),
+        }
     }
 
     /// Returns the current destination for calls. If there is no leader, waits for an election to finish.

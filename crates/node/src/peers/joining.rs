@@ -5,7 +5,7 @@
 
 use super::{
     epoch::{self, Lineage},
-    link::{Connector, Greeting, Introduction, Purpose},
+    link::{Connector, Greeting, Introduction},
     profile::DataSettings,
     roster::Roster,
 };
@@ -227,7 +227,7 @@ fn query_seeds(config: &Config) -> Result<SeedResponses> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut responses = SeedResponses::default();
     for seed in &config.cluster.seeds {
-        match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
+        match runtime.block_on(connector.connect(seed, &Greeting::without_data())) {
             Ok((_, Greeting { sender, lineage, .. })) => {
                 responses.text += &match &sender {
                     Some(sender) => format!("; {seed} belongs to cluster {:016x}", sender.cluster),

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{PREVIOUS_FORMAT_VERSION, UnsupportedVersion, check_version};
 use tollgate_config::{PeerTlsConfig, limits};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::tls::{self, Checksummed, ClientCertificates, Reloadable, Stream};
@@ -34,7 +34,8 @@ const NOT_A_PEER: &str = "invalid peer message; check that the address is the pe
 /// The first message in each direction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Greeting {
-    protocol: u32,
+    /// The format version of the sender's data directory.
+    pub(super) protocol: u32,
     pub(super) purpose: Purpose,
     /// `None` if the sender is not in a cluster.
     pub(super) sender: Option<Introduction>,
@@ -70,12 +71,9 @@ pub(super) enum Purpose {
 }
 
 impl Greeting {
-    pub(super) fn new(purpose: Purpose, sender: Option<Introduction>) -> Greeting {
-        Greeting { protocol: FORMAT_VERSION, purpose, sender, lineage: None }
-    }
-
-    pub(super) fn with_lineage(self, lineage: Lineage) -> Greeting {
-        Greeting { lineage: Some(lineage), ..self }
+    /// Returns the greeting of a node that has no data yet. Members of the previous release accept it too.
+    pub(super) fn without_data() -> Greeting {
+        Greeting { protocol: PREVIOUS_FORMAT_VERSION, purpose: Purpose::Nothing, sender: None, lineage: None }
     }
 }
 
@@ -294,7 +292,7 @@ mod tests {
         peer.send_json(&serde_json::json!({ "protocol": protocol })).await.unwrap();
 
         let (socket, _) = listener.accept().await.unwrap();
-        let greeting = Greeting::new(Purpose::Nothing, None);
+        let greeting = Greeting::without_data();
         Connector(None).accept(socket, &greeting).await.map(drop).unwrap_err().to_string()
     }
 
@@ -303,7 +301,7 @@ mod tests {
         let without_checksums = |socket| Link::new(Stream::Plain(socket));
         assert_eq!(rejection(without_checksums, 1).await, UnsupportedVersion(1).to_string());
 
-        for version in [1, FORMAT_VERSION + 1] {
+        for version in [1, tollgate_cluster::FORMAT_VERSION + 1] {
             assert_eq!(rejection(Link::without_tls, version).await, UnsupportedVersion(version).to_string());
         }
     }

@@ -206,8 +206,8 @@ impl Transport {
                 self.send_queues.0.write().insert(profile.member, [urgent.clone(), bulk.clone()]);
 
                 let mut tasks = JoinSet::new();
-                tasks.spawn(self.clone().maintain_connection(profile.member, true, urgent));
-                tasks.spawn(self.clone().maintain_connection(profile.member, false, bulk));
+                tasks.spawn(self.clone().send_to(profile.member, true, urgent));
+                tasks.spawn(self.clone().send_to(profile.member, false, bulk));
                 tasks
             });
         }
@@ -223,6 +223,15 @@ impl Transport {
         let member = sender.profile.member;
         if member == self.cluster.profile.member || member == 0 {
             return None;
+        }
+
+        // The peer may send data of its version, which must not reach a directory of an older one.
+        if greeting.protocol > self.cluster.format.get() {
+            let warning = self.cluster.format.raise().err().map(|error| format!("{error:#}"));
+            self.cluster.warn("format version", warning.as_deref());
+            if warning.is_some() {
+                return None;
+            }
         }
 
         self.cluster.roster.lock().learn(sender.profile, sender.others);
@@ -245,8 +254,15 @@ impl Transport {
         Ok(link)
     }
 
-    /// Maintains one connection to `member`, reconnecting until the task is aborted.
-    async fn maintain_connection(self: Arc<Self>, member: u64, is_urgent: bool, queue: Arc<SendQueue>) {
+    /// Sends the frames of `queue` to `member`, and greets it again if the format version is raised.
+    async fn send_to(self: Arc<Self>, member: u64, is_urgent: bool, queue: Arc<SendQueue>) {
+        loop {
+            self.cluster.format.until_raised(self.maintain_connection(member, is_urgent, &queue)).await;
+        }
+    }
+
+    /// Maintains one connection to `member`, reconnecting until the future is dropped.
+    async fn maintain_connection(self: &Arc<Self>, member: u64, is_urgent: bool, queue: &SendQueue) {
         let node = self.cluster.roster.lock().get(member).map(|profile| profile.name.clone());
         let mut was_reachable = None;
         loop {
@@ -262,7 +278,7 @@ impl Transport {
                     if has_changed {
                         tracing::info!(node, member, "connected to peer");
                     }
-                    let ended = send_frames(link, &queue).await;
+                    let ended = send_frames(link, queue).await;
                     tracing::debug!(node, ?ended, "outgoing peer connection closed");
                 }
                 Err(error) => {

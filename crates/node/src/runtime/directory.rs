@@ -9,14 +9,16 @@ use std::{
     path::{Path, PathBuf},
     time::UNIX_EPOCH,
 };
-use tollgate_cluster::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{
+    DatabaseId, FORMAT_VERSION, PREVIOUS_FORMAT_VERSION, UnsupportedVersion, check_version,
+};
 use tollgate_config::Config;
 use tollgate_disk::FileLock;
 use tollgate_registry::Registry;
 use tollgate_sys::clock;
 
-/// The contents of `identity.toml`, written when the database is created.
-#[derive(Debug, Serialize, Deserialize)]
+/// The contents of `identity.toml`, written when the database is created. Only the version ever changes.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Identity {
     /// The format version.
@@ -149,11 +151,27 @@ pub fn restore_marks(directory: &Path) -> Result<(i64, u64)> {
     Ok((restored_us, MemberIdentity::read(directory)?.map_or(epoch, |member| member.epoch)))
 }
 
-/// Returns the `identity.toml` to store in a backup, which includes the current epoch.
-pub fn identity_for_backup(directory: &Path) -> Result<String> {
+/// Returns the format version of a backup, and the `identity.toml` to store in it, which includes the current
+/// epoch.
+pub fn identity_for_backup(directory: &Path) -> Result<(u32, String)> {
     let identity = read_identity(directory)?;
     let epoch = MemberIdentity::read(directory)?.map_or(identity.epoch, |member| member.epoch);
-    Ok(toml::to_string(&Identity { epoch, ..identity })?)
+    Ok((identity.version, toml::to_string(&Identity { epoch, ..identity })?))
+}
+
+/// Returns whether the identities of two backups differ at most in their format versions.
+pub fn is_same_identity(first: &str, second: &str) -> bool {
+    let parse = |text| toml::from_str(text).ok().map(|identity| Identity { version: 0, ..identity });
+    first == second || parse(first).is_some_and(|first| Some(first) == parse(second))
+}
+
+pub(super) fn format_version(directory: &Path) -> Result<u32> {
+    Ok(read_identity(directory)?.version)
+}
+
+/// Durably sets the directory's format version to that of this build.
+pub(super) fn write_format_version(directory: &Path) -> Result<()> {
+    write_identity(directory, &Identity { version: FORMAT_VERSION, ..read_identity(directory)? })
 }
 
 /// A file that contains its own creation time. In a copy, the content no longer matches the creation time.
@@ -300,7 +318,14 @@ impl DataDirectory {
         if is_new {
             // The database ID derives from this time, so a joining node must use that of its cluster.
             let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
-            write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
+            let identity = Identity {
+                // The cluster may still have members of the previous release. If not, the version is raised.
+                version: if joined_start_ms.is_some() { PREVIOUS_FORMAT_VERSION } else { FORMAT_VERSION },
+                partitions: config.partitions,
+                cluster_start_ms: joined_start_ms.unwrap_or(clock::wall_us() / 1000),
+                epoch: 0,
+            };
+            write_identity(&path, &identity)?;
         }
 
         let Identity { partitions, cluster_start_ms, .. } = read_identity(&path)?;
@@ -466,14 +491,14 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
     }
 }
 
-fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> Result<()> {
-    let identity = Identity { version: FORMAT_VERSION, partitions, cluster_start_ms, epoch: 0 };
-    write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
+fn write_identity(directory: &Path, identity: &Identity) -> Result<()> {
+    write(directory, &directory.join(IDENTITY), &toml::to_string(identity)?)
 }
 
 /// Writes the identity of a new database whose log and snapshots already exist.
 pub fn write_new_identity(directory: &Path, partitions: u16) -> Result<()> {
-    write_identity(directory, partitions, clock::wall_us() / 1000)
+    let cluster_start_ms = clock::wall_us() / 1000;
+    write_identity(directory, &Identity { version: FORMAT_VERSION, partitions, cluster_start_ms, epoch: 0 })
 }
 
 /// Returns whether the WAL has a segment, which is true of every database that has ever been served.
@@ -555,6 +580,17 @@ mod tests {
 
         fs::remove_file(usual.data_dir.join(IDENTITY)).expect("the identity file exists");
         assert!(open_error(&creating).contains("no identity.toml"));
+    }
+
+    /// Otherwise, an upgrade would leave a gap in the continuous backup.
+    #[test]
+    fn identity_of_a_backup_survives_a_new_format_version_but_not_a_new_epoch() {
+        let identity = |version, epoch| {
+            toml::to_string(&Identity { version, partitions: 2, cluster_start_ms: 5, epoch }).unwrap()
+        };
+
+        assert!(is_same_identity(&identity(17, 1), &identity(18, 1)));
+        assert!(!is_same_identity(&identity(17, 1), &identity(17, 2)));
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub mod disk_tier;
 pub mod executor;
 pub mod executors;
 mod expiry_throttle;
+pub mod format_version;
 pub mod log_end;
 pub mod log_repair;
 pub mod log_thread;

@@ -10,6 +10,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use std::{fs, path::Path, process::Command, slice};
+use tollgate_cluster::FORMAT_VERSION;
 
 /// The age of the databases in these tests. Idempotency keys are still retained, and the hourly tasks are
 /// overdue but halfway between two runs.
@@ -24,6 +25,17 @@ fn start(server: &mut Server) {
     server.restart();
 }
 
+/// Returns the `version` of an identity or a manifest.
+fn version_in(path: &Path) -> u32 {
+    let text = fs::read_to_string(path).unwrap();
+    text.lines().find_map(|line| line.strip_prefix("version = ")?.parse().ok()).expect("a version")
+}
+
+/// Returns whether the node's directory has a format version that earlier releases reject.
+fn is_upgraded(server: &Server) -> bool {
+    version_in(&server.data_directory().join("identity.toml")) == FORMAT_VERSION
+}
+
 #[test]
 fn released_standalone_nodes_open() {
     for release in releases() {
@@ -31,7 +43,12 @@ fn released_standalone_nodes_open() {
         let mut server = prepare_node(settings(2), "");
         extract(&stored.join("data.tar.gz"), &server);
         start(&mut server);
+        assert!(is_upgraded(&server), "the version is raised before the first call");
         compare_responses(&server, &stored);
+
+        programs::run(&mut server.command(&["backup", "copy", "--url", &format!("http://{}", server.http)]));
+        let manifest = fs::read_dir(home(&server).join("copy/backups")).unwrap().next().unwrap().unwrap();
+        assert_eq!(version_in(&manifest.path()), FORMAT_VERSION);
 
         // The second start reads files that the current version has written.
         server.post_ok("/api/v1/admin/snapshot", &json!({}));
@@ -54,6 +71,7 @@ fn released_cluster_members_open() {
         cluster.nodes.iter_mut().for_each(Server::spawn);
         let leader = cluster.leader();
         compare_responses(&cluster.nodes[leader], &stored);
+        wait::until_true(|| cluster.nodes.iter().all(is_upgraded)).expect("every member raises its version");
 
         cluster.fail_over();
         let leader = cluster.leader();
