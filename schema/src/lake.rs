@@ -17,10 +17,14 @@ pub const EVENT: &str = "tollgate_event";
 pub const POLICY: &str = "tollgate_policy";
 pub const ACTION: &str = "tollgate_action";
 pub const ORIGIN: &str = "tollgate_origin";
+pub const BACKLOG_TIME: &str = "tollgate_backlog_time";
 
 /// The origin of an event that the calling procedure refused.
 pub const REFUSAL: &str = "refusal";
+/// The origin of an event that no rules evaluated.
+pub const IMPORT: &str = "import";
 
 /// The columns that a reader adds to the decisions, from the changes.
 pub const LABEL: &str = "tollgate_label";
 pub const LABEL_TIME: &str = "tollgate_label_time";
+pub const LABEL_COMMIT_TIME: &str = "tollgate_label_commit_time";

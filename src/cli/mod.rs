@@ -108,7 +108,7 @@ enum Command {
     Call(call::Call),
     Sql(sql::Sql),
     Schema(schema::Schema),
-    Rules(rules::Rules),
+    Rules(Box<rules::Rules>),
     Explain(explain::Explain),
     Status(status::Status),
     Cluster(cluster::Cluster),

@@ -15,6 +15,7 @@ mod import;
 mod inputs;
 pub(crate) mod kafka;
 mod lake;
+mod late_backtests;
 mod lifecycle;
 mod limit_packs;
 mod limits;

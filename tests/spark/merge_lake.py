@@ -134,6 +134,10 @@ class MergeLake(unittest.TestCase):
         self.assertEqual(rows("tables/pays", "id", "tollgate_label"), expected)
         self.assertIn(ERASED, contents(Path("tables/tollgate_changes")))
 
+        is_committed = "tollgate_label_commit_time > tollgate_time"
+        expected = [("first", None), ("second", True), ("third", None)]
+        self.assertEqual(rows("tables/pays", "id", is_committed), expected)
+
         # The label of an event that is already in the table arrives together with a new schema.
         widen()
         pay(id="fourth", account="ann", cents=2**40, shop="corner")

@@ -95,7 +95,8 @@ def write_events(count: int, days: int, row: Callable[[random.Random, int], dict
     for number in range(count):
         at = generator.choice(times) + timedelta(seconds=generator.choice([0, 0, 0, 20, 900]))
         known = at + timedelta(hours=generator.randrange(30))
-        rows.append({"at": at, "known": known} | row(generator, number))
+        arrived = at + timedelta(minutes=generator.choice([-4, 0, 0, 1, 90, 1200]))
+        rows.append({"at": at, "known": known, "arrived": arrived} | row(generator, number))
 
     rows += generator.sample(rows, count // 20)
     generator.shuffle(rows)
@@ -170,6 +171,13 @@ def short() -> None:
     events = write_events(1500, 30, payment)
     check_training_set(pack, events, 3, label_time="known", since=START + timedelta(days=5))
     check_backtest(pack, events, 2, set(), label_time="known", until=START + timedelta(days=25))
+
+    # Late events cross the slices of the hot merchant. Only the first pack needs a store.
+    late = POLICY.replace('time_mode = "replay"\n', "")
+    stateless = late.replace(" || customer.heat > 5", "").replace('.filter(p, p.action == "PASS")', "")
+    arrivals: dict[str, Any] = {"label_time": "known", "arrival_time": "arrived"}
+    check_training_set(write_pack("late", late), events, 3, until=START + timedelta(days=25), **arrivals)
+    check_backtest(write_pack("stateless", stateless), events, 3, set(), **arrivals)
 
     options: dict[str, Any] = {"buckets": 1, "label_time": "known"}
     broken = events.where("line = 0").selectExpr("* EXCEPT (cents)", "explode(array(-1, NULL)) AS cents")

@@ -27,6 +27,9 @@ use tollgate_schema::{
 /// The pseudocolumn that generates IDs, or times in the order of the rows, for a file without any.
 pub const ROW_ID: &str = "#row";
 
+/// The pseudocolumn for the arrival times of events that all arrived at their own times.
+pub const EVENT_TIME: &str = "#time";
+
 /// The separator of the headers of a time that is split across columns, as in `Date + Time`.
 pub const TIME_JOINER: &str = " + ";
 
@@ -55,6 +58,26 @@ pub struct PastEvent<'r> {
     pub action: Option<&'r str>,
     /// Whether the calling procedure refused the event, which is then only history.
     pub is_refusal: bool,
+    pub arrival: Arrival,
+}
+
+/// The position of a past event in the order of arrival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Arrival {
+    /// The event counts as arriving at its own time.
+    #[default]
+    OnTime,
+    /// The event arrived right after the previous row of its file.
+    InRowOrder,
+    /// Like [`Arrival::InRowOrder`] if the file turns out to be a log, and otherwise on time.
+    Unknown,
+    Recorded {
+        time_us: i64,
+        /// The as-of time, if the event belonged to a [backlog](tollgate_rules::runtime::backlog).
+        backlog_us: Option<i64>,
+        /// Whether the label was sent without a time, so that every event that arrived after it saw it.
+        has_untimed_label: bool,
+    },
 }
 
 /// The source of an event field.
@@ -87,6 +110,9 @@ pub struct ColumnMapping {
     numeric_columns: Vec<usize>,
     label: Option<(usize, Type)>,
     label_time: Option<usize>,
+    /// The arrival of the rows without a value in `arrival_time`.
+    arrival: Arrival,
+    arrival_time: Option<usize>,
     pub(crate) action: Option<usize>,
     /// Set if the file holds the decisions of a Parquet export.
     exported: Option<exported::ExportedColumns>,
@@ -245,6 +271,22 @@ impl Header<'_> {
         Ok(parts)
     }
 
+    /// Returns the column with the arrival times, if any, and the arrival of the rows without one.
+    fn arrival(&mut self, policy: &Policy) -> Result<(Option<usize>, Arrival), HeaderError> {
+        let can_be_late = policy.event.follows_arrival() && policy.event.uses_caller_time();
+        match self.options.arrival_time.as_deref() {
+            None if can_be_late => Ok((None, Arrival::Unknown)),
+            None | Some(EVENT_TIME) => Ok((None, Arrival::OnTime)),
+            Some(name) if !can_be_late => Err(HeaderError(format!(
+                "cannot take arrival times from {name}, because {} evaluates events in the order of their \
+                 times; omit the option, or use time_mode = \"event\" with a time that callers send",
+                policy.id.name
+            ))),
+            Some(ROW_ID) => Ok((None, Arrival::InRowOrder)),
+            Some(name) => Ok((self.require(name)?, Arrival::OnTime)),
+        }
+    }
+
     /// Finds a field by its column name, or else by its name in the policy's messages.
     fn origin(&mut self, policy: &Policy, field: usize) -> Result<Origin, HeaderError> {
         let name = &policy.event.fields()[field].name;
@@ -394,6 +436,12 @@ impl ColumnMapping {
             name => header.require(name.unwrap_or_default())?,
         };
         let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
+        let (arrival_time, arrival) = header.arrival(policy)?;
+
+        // An import ignores the policy's column of arrival times, which must not pass for a renamed field.
+        if let Some(name) = &policy.import.arrival_time {
+            header.find(name)?;
+        }
         let warnings = header.check(&missing, &guarded)?;
 
         // Which of two equal headers is meant is clear only if the options name the other.
@@ -441,6 +489,8 @@ impl ColumnMapping {
             numeric_columns: Vec::new(),
             label,
             label_time,
+            arrival,
+            arrival_time,
             action,
             exported: None,
         })
@@ -469,8 +519,10 @@ impl ColumnMapping {
 
     /// Returns the indexes of all columns that [`ColumnMapping::read`] reads.
     pub fn used_columns(&self) -> impl Iterator<Item = usize> {
-        let exported = self.exported.iter().flat_map(|columns| [columns.policy, columns.origin]);
-        let others = [self.label.map(|(column, _)| column), self.label_time, self.action];
+        let exported = self.exported.iter().flat_map(|columns| {
+            [columns.policy, columns.origin, columns.backlog_time, columns.label_commit_time]
+        });
+        let others = [self.label.map(|(column, _)| column), self.label_time, self.arrival_time, self.action];
         self.event_columns().into_iter().chain(exported.chain(others).flatten())
     }
 
@@ -560,8 +612,22 @@ impl ColumnMapping {
             return Err(RowError { column: self.label_time, message });
         }
 
+        let arrival = match time_in(self.arrival_time)? {
+            Some(time_us) if at_us.saturating_sub(time_us) > event.max_ahead_us() => {
+                let message = format!(
+                    "the event time {} is more than max_ahead after the arrival time {}; check their time \
+                     zones",
+                    iso(at_us),
+                    iso(time_us)
+                );
+                return Err(RowError { column: self.arrival_time, message });
+            }
+            Some(time_us) => Arrival::Recorded { time_us, backlog_us: None, has_untimed_label: false },
+            None => self.arrival,
+        };
+
         let action = self.action.and_then(text_in).map(|(_, text)| text);
-        Ok(PastEvent { values, at_us, label, label_known_us, action, is_refusal: false })
+        Ok(PastEvent { values, at_us, label, label_known_us, action, is_refusal: false, arrival })
     }
 
     /// Derives an ID from a row's number and fields. Labels are left out because they can change. With

@@ -52,6 +52,9 @@ pub(crate) enum Origin<'a> {
 /// The context of an event from a file.
 #[derive(Clone, Copy)]
 pub(crate) struct FileOrigin<'a> {
+    /// The time by which list and ledger entries start and expire.
+    pub(crate) now_us: i64,
+    pub(crate) labels: &'a dyn LabelLogs,
     /// The histories, if they are not in the store, so that nothing needs to be written.
     pub(crate) windows: Option<EventWindows<'a>>,
     /// The queries to run, if the sandbox has the results of the others already.
@@ -68,7 +71,9 @@ impl FileOrigin<'_> {
             return program.observe_selected(into, self.queries, event, at_us, &windows.inputs(store, event));
         }
 
-        let inputs = StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], at_us), event);
+        let stores = Stores::without_transaction(store, &[], self.now_us);
+        let mut inputs = StoreInputs::new(&policy.sources, stores, event);
+        inputs.hide_later_labels(self.labels);
         program.observe_selected(into, self.queries, event, at_us, &inputs);
     }
 }
@@ -336,7 +341,7 @@ impl Sandbox {
     ) -> Result<(), Abort> {
         let now_us = match origin {
             Origin::Stored(stored) => stored.now_us,
-            Origin::File(FileOrigin { windows: None, .. }) => decided.decision.at_us,
+            Origin::File(FileOrigin { windows: None, now_us, .. }) => now_us,
             Origin::File(_) => return Ok(()),
         };
 

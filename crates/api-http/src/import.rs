@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_analysis::{
     import::{self, ImportEvents, ImportedEvent, RowResult, RowStatus},
-    mapping::{ColumnMapping, RowError},
+    mapping::{ColumnMapping, EVENT_TIME, RowError},
 };
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_rules::{
@@ -159,6 +159,8 @@ impl ImportRequest {
             label_column: self.label_column.clone(),
             label_time: self.label_time.clone(),
             label_delay_us: self.label_delay.as_ref().map(|delay| delay.0),
+            // Imported events are not decided, so the file needs no column for their arrival.
+            arrival_time: Some(EVENT_TIME.to_string()),
             time_format: self.time_format.clone(),
             time_unit_us: self.time_unit.as_ref().map(|unit| unit.0),
             number_format: self.number_format,

@@ -66,8 +66,8 @@ pub fn format_options(format: &FileFormat) -> Vec<(&'static str, String)> {
 #[derive(Args)]
 // clap leaves the group of a struct empty if it flattens another.
 #[group(args = [
-    "label_column", "label_time", "label_delay", "time_format", "time_unit", "number_format", "null",
-    "encoding", "separator", "skip", "header", "map", "rejects",
+    "label_column", "label_time", "label_delay", "arrival_time", "time_format", "time_unit", "number_format",
+    "null", "encoding", "separator", "skip", "header", "map", "rejects",
 ])]
 pub struct FileOptions {
     /// File column with each event's label [default: the policy's label column]
@@ -79,6 +79,10 @@ pub struct FileOptions {
     /// Time from an event until its label became known, such as 7d, for rows without a label time
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
     pub(crate) label_delay: Option<i64>,
+    /// File column with the time at which each event arrived, or `#row` for the order of the file, or `#time`
+    /// for that of the event times [default: detected]
+    #[arg(long, value_name = "COLUMN")]
+    pub arrival_time: Option<String>,
     /// Format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`
     #[arg(long, value_name = "FORMAT")]
     time_format: Option<String>,
@@ -113,6 +117,7 @@ impl FileOptions {
             label_column: self.label_column.clone(),
             label_time: self.label_time.clone(),
             label_delay_us: self.label_delay,
+            arrival_time: self.arrival_time.clone(),
             time_format: self.time_format.clone(),
             time_unit_us: self.time_unit,
             number_format: self.number_format.or(file.types.as_ref().map(|_| NumberFormat::Plain)),

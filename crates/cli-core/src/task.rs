@@ -62,6 +62,7 @@ struct Request {
     label_column: Option<String>,
     label_time: Option<String>,
     label_delay: Option<String>,
+    arrival_time: Option<String>,
     time_format: Option<String>,
     order_by: Option<Vec<String>>,
     since_us: Option<i64>,
@@ -110,13 +111,17 @@ impl Request {
             label_column: self.label_column.clone(),
             label_time: self.label_time.clone(),
             label_delay_us: self.label_delay_us()?,
+            arrival_time: self.arrival_time.clone(),
             time_format: self.time_format.clone(),
             number_format: Some(NumberFormat::Plain),
             columns: self.columns.clone(),
             ..ImportDefaults::default()
         };
 
-        if let Some((name, _)) = policy.import.with(&overrides).columns.iter().find(|it| it.1 == ROW_ID) {
+        let options = policy.import.with(&overrides);
+        let arrival = options.arrival_time.iter().map(|header| ("arrival_time", header));
+        let mut headers = options.columns.iter().map(|(name, header)| (name.as_str(), header)).chain(arrival);
+        if let Some((name, _)) = headers.find(|(_, header)| *header == ROW_ID) {
             bail!("{name} cannot come from {ROW_ID}, because a DataFrame has no row numbers; add a column");
         }
 

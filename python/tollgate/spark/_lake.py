@@ -13,12 +13,14 @@ CHANGES = "tollgate_changes"
 ERASURES = "tollgate_erasures"
 RESTORES = "tollgate_restores"
 
+LABEL_COLUMNS = ["tollgate_label", "tollgate_label_time", "tollgate_label_commit_time"]
+
 
 def read_lake(spark: SparkSession, lake: str, dataset: str) -> DataFrame:
     """Returns the rows of an event table or stream in a Parquet export, without erased and undone ones.
 
-    `lake` is the export's destination. Decisions get the columns `tollgate_label` and `tollgate_label_time`.
-    The result covers the files that exist now.
+    `lake` is the export's destination. Decisions get the columns `tollgate_label`, `tollgate_label_time`
+    and `tollgate_label_commit_time`. The result covers the files that exist now.
 
     Raises `ValueError` if the dataset has no files.
     """
@@ -39,15 +41,15 @@ def read_lake(spark: SparkSession, lake: str, dataset: str) -> DataFrame:
 
     if CHANGES in frames and "tollgate_policy" in rows.columns:
         labels = latest_labels(frames[CHANGES], name)
-        labels = labels.toDF("tollgate_event", "tollgate_label", "tollgate_label_time")
-        labeled = rows.drop("tollgate_label", "tollgate_label_time").join(labels, "tollgate_event", "left")
+        labels = labels.toDF("tollgate_event", *LABEL_COLUMNS)
+        labeled = rows.drop(*LABEL_COLUMNS).join(labels, "tollgate_event", "left")
         rows = labeled.select([f"`{column}`" for column in rows.columns])
 
     return rows
 
 
 def latest_labels(changes: DataFrame, name: str) -> DataFrame:
-    """Returns `tollgate_event`, `value` and `known_at` for each labeled event of a table.
+    """Returns `tollgate_event`, `value`, `known_at` and `committed_at` for each labeled event of a table.
 
     Warns about the changes that a replay of the labeled events cannot reflect.
     """
@@ -64,7 +66,8 @@ def latest_labels(changes: DataFrame, name: str) -> DataFrame:
             "add them with `tollgate rules import` and `tollgate rules label`"
         )
 
-    latest = F.expr("max_by(struct(value, known_at), struct(tollgate_time, tollgate_offset))")
+    label = "struct(value, known_at, tollgate_time AS committed_at)"
+    latest = F.expr(f"max_by({label}, struct(tollgate_time, tollgate_offset))")
     labels = changes.where(f"{is_label} AND is_latest").groupBy("tollgate_event").agg(latest.alias("latest"))
     return labels.where("latest.value IS NOT NULL").select("tollgate_event", "latest.*")
 
@@ -176,6 +179,7 @@ class Directory:
         if "tollgate_policy" in types:
             rows = rows.withColumn("tollgate_label", F.lit(None).cast("string"))
             rows = rows.withColumn("tollgate_label_time", F.lit(None).cast("timestamp"))
+            rows = rows.withColumn("tollgate_label_commit_time", F.lit(None).cast("timestamp"))
         return rows
 
     def remove(self, paths: list[str]) -> None:

@@ -55,6 +55,7 @@ class _Options:
     label_column: str | None = None
     label_time: str | None = None
     label_delay: str | None = None
+    arrival_time: str | None = None
     time_format: str | None = None
     order_by: str | Sequence[str] | None = None
     buckets: int | None = None
@@ -127,7 +128,7 @@ class _Run:
 
         spark = events.sparkSession
         default_buckets = int(spark.conf.get("spark.sql.shuffle.partitions") or 200)
-        names = ["policy", "label_column", "label_time", "label_delay", "time_format"]
+        names = ["policy", "label_column", "label_time", "label_delay", "arrival_time", "time_format"]
         self.request: dict[str, Any] = {name: getattr(options, name) for name in names} | {
             "headers": events.columns,
             "columns": dict(options.columns),

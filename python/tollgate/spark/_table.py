@@ -16,6 +16,7 @@ from pyspark.sql import functions as F
 from ._lake import (
     CHANGES,
     ERASURES,
+    LABEL_COLUMNS,
     RESTORES,
     Directory,
     cast,
@@ -100,20 +101,26 @@ def merge_lake(spark: SparkSession, lake: str, tables: str) -> dict[str, int]:
 
 
 def _apply_labels(decisions: _Table, name: str, changes: _Table) -> None:
-    """Sets each decision's label and label time to those of its latest change."""
+    """Sets each decision's label and its times to those of its latest change."""
     if not changes.exists():
         return
 
     labels = latest_labels(changes.read(), name)
 
+    # An append adds the columns that a table lacks, but a run may have no new decisions.
+    if "tollgate_label_commit_time" not in decisions.read().columns:
+        sql = f"ALTER TABLE {decisions.name} ADD COLUMN tollgate_label_commit_time TIMESTAMP"
+        labels.sparkSession.sql(sql)
+
     # Only the files that contain one of these events are rewritten.
-    stored = decisions.read().select("tollgate_event", "tollgate_label", "tollgate_label_time")
+    stored = decisions.read().select("tollgate_event", *LABEL_COLUMNS)
     outdated = stored.join(labels, "tollgate_event", "left")
-    outdated = outdated.where("NOT (tollgate_label <=> value AND tollgate_label_time <=> known_at)")
+    sources = list(zip(LABEL_COLUMNS, ["value", "known_at", "committed_at"], strict=True))
+    outdated = outdated.where(" OR ".join(f"NOT ({column} <=> {source})" for column, source in sources))
     decisions.merge(
         outdated.dropDuplicates(["tollgate_event"]),
         "t.tollgate_event = s.tollgate_event",
-        "UPDATE SET tollgate_label = s.value, tollgate_label_time = s.known_at",
+        "UPDATE SET " + ", ".join(f"{column} = s.{source}" for column, source in sources),
     )
 
 

@@ -15,6 +15,7 @@ use tollgate_cli_core::{
 };
 
 #[derive(Args)]
+#[command(mut_arg("arrival_time", |option| option.hide(true)))]
 pub(super) struct Import {
     /// Policy as PACK.POLICY, or a pack or policy name that identifies it
     policy: String,
@@ -29,6 +30,12 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) fn run(self) -> Result<ExitCode> {
+        ensure!(
+            self.options.arrival_time.is_none(),
+            "imported events count as arriving at their own times; omit --arrival-time, or pass it to \
+             `tollgate rules backtest --events`"
+        );
+
         let mut file = EventFile::open(&self.file, &self.options)?;
         let overrides = self.options.overrides(&file.data);
         let upload = Upload::begin(self.api.client()?, self.endpoint()?, &mut file, overrides)?;

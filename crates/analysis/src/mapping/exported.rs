@@ -1,7 +1,9 @@
 //! Maps the decisions of a Parquet export. Their values are already prepared, so they are neither computed
 //! nor tokenized again, and the policy's `[import]` section does not apply.
 
-use super::{ColumnMapping, Header, HeaderError, PastEvent, RowError, label_text, parse};
+use super::{
+    Arrival, ColumnMapping, EVENT_TIME, Header, HeaderError, PastEvent, RowError, label_text, parse,
+};
 use crate::times::parse_time;
 use tollgate_rules::{
     Policies, Policy,
@@ -17,6 +19,8 @@ pub(super) struct ExportedColumns {
     pub(super) values: Vec<Option<usize>>,
     pub(super) policy: Option<usize>,
     pub(super) origin: Option<usize>,
+    pub(super) backlog_time: Option<usize>,
+    pub(super) label_commit_time: Option<usize>,
     /// The columns of the commit time and the offset.
     order: [Option<usize>; 2],
     /// The full names of the other policies that write the same table.
@@ -34,6 +38,11 @@ impl ColumnMapping {
         let event = &policy.event;
         if overrides.label_column.is_some() || overrides.label_time.is_some() {
             let problem = "exported decisions have their own labels; omit --label-column and --label-time";
+            return Err(HeaderError(problem.to_string()));
+        }
+
+        if overrides.arrival_time.as_deref().is_some_and(|name| name != EVENT_TIME) {
+            let problem = "exported decisions have their own arrival times; omit --arrival-time";
             return Err(HeaderError(problem.to_string()));
         }
 
@@ -56,14 +65,7 @@ impl ColumnMapping {
             );
         }
 
-        if event.uses_caller_time() {
-            warnings.push(
-                "events and labels are replayed in the order of their times, so the values differ from the \
-                 server's around those that arrived late"
-                    .to_string(),
-            );
-        }
-
+        let follows_arrival = event.follows_arrival() && overrides.arrival_time.is_none();
         let label_type = event.label.map(|column| catalog.table(event.table).columns[column].column_type);
         let writers =
             policies.iter().filter(|other| other.stores_decisions() && other.event.table == event.table);
@@ -82,11 +84,15 @@ impl ColumnMapping {
             numeric_columns: Vec::new(),
             label: find(lake::LABEL).zip(label_type),
             label_time: find(lake::LABEL_TIME),
+            arrival: Arrival::OnTime,
+            arrival_time: find(lake::TIME).filter(|_| follows_arrival),
             action: find(lake::ACTION),
             exported: Some(ExportedColumns {
                 values,
                 policy: find(lake::POLICY),
                 origin: find(lake::ORIGIN),
+                backlog_time: find(lake::BACKLOG_TIME),
+                label_commit_time: find(lake::LABEL_COMMIT_TIME),
                 order: [lake::TIME, lake::OFFSET].map(find),
                 siblings: siblings.collect(),
             }),
@@ -139,22 +145,50 @@ impl ColumnMapping {
         let at_us = prepare::check_prepared(&policy.event, &mut values);
         let at_us = at_us.map_err(|error| RowError::new(error.to_string()))?;
 
+        let time_in = |column: Option<usize>| {
+            let value = column.map(|column| value_in(column, Type::Timestamp)).transpose()?;
+            Ok(if let Some(Value::Timestamp(time_us)) = value { Some(time_us) } else { None })
+        };
+
+        // As on a server, imported events are replayed at their own times.
+        let origin = columns.origin.and_then(&cell);
+        let commit_us = time_in(self.arrival_time)?.filter(|_| origin != Some(lake::IMPORT));
+
         let mut label = None;
         let mut label_known_us = None;
+        let mut has_untimed_label = false;
         if let Some((column, label_type)) = self.label
             && let Some(text) = cell(column)
         {
             label = Some(label_text(text, label_type).map_err(|reason| invalid(column, reason))?);
 
-            // A label can arrive before the time of an event whose sender's clock is ahead.
-            label_known_us =
-                match self.label_time.map(|column| value_in(column, Type::Timestamp)).transpose()? {
-                    Some(Value::Timestamp(known_us)) => Some(known_us.max(at_us)),
-                    _ => self.options.label_delay_us.map(|delay_us| at_us + delay_us),
-                };
+            // The export gives a label without a time that of its commit. One that was imported together with
+            // its event is hidden like a label with that time.
+            let known_us = time_in(self.label_time)?;
+            let event_commit_us = time_in(self.arrival_time)?;
+            has_untimed_label = event_commit_us.is_some()
+                && known_us > event_commit_us
+                && known_us == time_in(columns.label_commit_time)?;
+
+            label_known_us = match known_us {
+                Some(_) if has_untimed_label => known_us,
+                // A label can arrive before the time of an event whose sender's clock is ahead.
+                Some(known_us) => Some(known_us.max(at_us)),
+                None => self.options.label_delay_us.map(|delay_us| at_us + delay_us),
+            };
         }
 
-        let is_refusal = columns.origin.and_then(&cell) == Some(lake::REFUSAL);
-        Ok(PastEvent { values, at_us, label, label_known_us, action: self.action.and_then(cell), is_refusal })
+        // Only a backlog has events that are older than the policy accepts from a caller.
+        let time_us = commit_us.unwrap_or(at_us);
+        let is_old = time_us.saturating_sub(at_us) > policy.event.max_age_us();
+        let backlog_us = time_in(columns.backlog_time)?.or(is_old.then_some(at_us));
+        let arrival = match self.arrival_time {
+            Some(_) => Arrival::Recorded { time_us, backlog_us, has_untimed_label },
+            None => self.arrival,
+        };
+
+        let action = self.action.and_then(cell);
+        let is_refusal = origin == Some(lake::REFUSAL);
+        Ok(PastEvent { values, at_us, label, label_known_us, action, is_refusal, arrival })
     }
 }

@@ -118,8 +118,8 @@ pub struct Preparation<'a> {
 }
 
 impl Preparation<'_> {
-    /// Adds an event. Those with equal timestamps are ordered by `order` or else by their ID, and then by a
-    /// hash of their contents.
+    /// Adds an event. Those with equal arrival times are ordered by `order` or else by their ID, and then by
+    /// a hash of their contents.
     pub fn add(&mut self, event: &PastEvent<'_>, order: Option<[i64; 2]>) -> Result<(), Abort> {
         if self.keeps_actions && event.action.is_none() {
             self.input.reject("the action is missing, but recorded actions are replayed".to_owned());
@@ -243,16 +243,18 @@ impl<'p> Job<'p> {
         let mut previous = None;
         let mut copies = 0;
 
-        for (position, bytes) in log.iter().take(summary.replayed as usize) {
+        // Only the survey can tell which events after the period overtook one in it.
+        let count = if self.policy.event.follows_arrival() { usize::MAX } else { summary.replayed as usize };
+        for (position, bytes) in log.iter().take(count) {
             // Equal events without an ID must keep their order in all stages.
             copies = if previous.replace(position) == Some(position) { copies + 1 } else { 0 };
             let mut entry = Entry::read(position, &bytes);
             entry.position[3] = position[3].wrapping_add(copies);
             blocks.push(0, &entry)?;
 
-            if hash(entry.position).is_multiple_of(stride) {
+            if entry.at_us < self.period.end && hash(entry.position).is_multiple_of(stride) {
                 for (sample, stage) in samples.iter_mut().zip(&self.plan.stages) {
-                    sample.push((key_hash(&log.codec, stage, &entry), entry.at_us()));
+                    sample.push((key_hash(&log.codec, stage, &entry), entry.at_us));
                 }
             }
         }
@@ -302,19 +304,24 @@ impl<'p> Job<'p> {
         }
 
         let stages = self.plan.stages.iter().zip(samples);
-        let slices = stages.map(|(stage, sample)| Slices::new(stage, self.buckets, sample)).collect();
+        let slices = stages
+            .map(|(stage, sample)| Slices::new(stage, self.survey.summary.skew, self.buckets, sample))
+            .collect();
         Ok(Survey { warnings, slices, ..self.survey })
     }
 
     /// Assigns deduplicated events to the buckets of the first stage.
     pub fn route(&self, source: BlockSource<'_>, sink: BlockSink<'_>) -> Result<(), Abort> {
+        let Survey { summary, slices, .. } = &self.survey;
         let codec = self.log().codec;
         let mut blocks = Blocks::new(self.buckets, sink);
         read_blocks(source, |_, block| {
-            events_in(block).try_for_each(|(position, bytes)| {
-                let entry = Entry::read(position, bytes);
-                self.survey.slices[0].route(&codec, &self.plan.stages[0], &entry, &mut blocks)
-            })
+            events_in(block)
+                .map(|(position, bytes)| Entry::read(position, bytes))
+                .filter(|entry| entry.arrival_us() < summary.arrivals_end_us(&self.period))
+                .try_for_each(|entry| {
+                    slices[0].route(&codec, &self.plan.stages[0], summary.skew, &entry, &mut blocks)
+                })
         })?;
 
         blocks.flush()
@@ -324,12 +331,10 @@ impl<'p> Job<'p> {
     pub fn observe(&self, stage: usize, source: BlockSource<'_>, sink: BlockSink<'_>) -> Result<(), Abort> {
         let queries = &self.plan.stages[stage].queries;
         let share = Share::Observe { queries, keeps_actions: !self.plan.recorded.is_empty() };
-        let mut run = self.run(share, source, &mut InputReport::default())?;
+        let run = self.run(share, source, &mut InputReport::default())?;
         let mut blocks = Blocks::new(self.buckets, sink);
         let mut bytes = Vec::new();
 
-        // The decisions before the period need observations too, if later events can read them.
-        run.period.start = i64::MIN;
         run.replay(Needs::Observations, &mut Unwatched, &mut |_, _| {}, &mut |event| {
             let mut observations = run.carried(event.entry)?;
             observations.values.resize(queries.len(), Default::default());
@@ -341,7 +346,13 @@ impl<'p> Job<'p> {
             observations.encode(&mut bytes);
             let entry = Entry { observations: &bytes, ..*event.entry };
             let next = stage + 1;
-            self.survey.slices[next].route(&run.log.codec, &self.plan.stages[next], &entry, &mut blocks)
+            self.survey.slices[next].route(
+                &run.log.codec,
+                &self.plan.stages[next],
+                run.summary.skew,
+                &entry,
+                &mut blocks,
+            )
         })?;
 
         blocks.flush()

@@ -1,7 +1,8 @@
 //! The events of an offline run, which are sorted and deduplicated in temporary storage.
 
+use super::row_order::RowOrder;
 use crate::{
-    mapping::PastEvent,
+    mapping::{Arrival, PastEvent},
     spill::{Scratch, Sorted, Sorter, ordered, signed},
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
@@ -33,14 +34,19 @@ pub type Rejections<'r> = &'r mut dyn FnMut(Location, String);
 /// The label time of an event whose label rules never see.
 pub(super) const NEVER_US: i64 = i64::MAX;
 
-/// The sort key of an event: its time, followed by the order among events with that time.
+/// The sort key of an event: its arrival time, followed by the order among events with that time.
 pub(super) type Position = [u64; 4];
 
 /// An event, which borrows from its encoding.
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a> {
     pub(super) position: Position,
+    pub(super) at_us: i64,
+    /// The as-of time of an event that belonged to a backlog, and otherwise [`NEVER_US`].
+    pub(super) backlog_us: i64,
     pub(super) known_us: i64,
+    /// Whether `known_us` hides the label from the events that arrived earlier, instead of the older ones.
+    pub(super) has_untimed_label: bool,
     pub(super) location: Location,
     pub(super) policy: usize,
     /// Whether the event only serves as history, because another task reports it.
@@ -73,17 +79,24 @@ pub(super) fn push_slice(slice: &[u8], bytes: &mut Vec<u8>) {
 }
 
 impl<'a> Entry<'a> {
-    pub(super) fn at_us(&self) -> i64 {
+    pub(super) fn arrival_us(&self) -> i64 {
         signed(self.position[0])
+    }
+
+    /// Returns the time by which the event's decision starts and expires list and ledger entries.
+    pub(super) fn now_us(&self) -> i64 {
+        self.arrival_us().min(self.backlog_us)
     }
 
     /// Appends everything but the position.
     pub(super) fn write(&self, bytes: &mut Vec<u8>) {
-        bytes.extend(self.known_us.to_le_bytes());
+        bytes.extend_from_slice(
+            [self.at_us, self.backlog_us, self.known_us].map(i64::to_le_bytes).as_flattened(),
+        );
         bytes.extend(self.location.file.to_le_bytes());
         bytes.extend(self.location.line.to_le_bytes());
         bytes.extend((self.policy as u16).to_le_bytes());
-        bytes.extend([self.is_overlap, self.is_refusal].map(u8::from));
+        bytes.extend([self.is_overlap, self.is_refusal, self.has_untimed_label].map(u8::from));
 
         push_slice(self.label.unwrap_or_default().as_bytes(), bytes);
         push_slice(self.action.unwrap_or_default().as_bytes(), bytes);
@@ -97,6 +110,8 @@ impl<'a> Entry<'a> {
         let text = |bytes: &'a [u8]| if bytes.is_empty() { None } else { str::from_utf8(bytes).ok() };
         Entry {
             position,
+            at_us: i64::from_le_bytes(take(bytes)),
+            backlog_us: i64::from_le_bytes(take(bytes)),
             known_us: i64::from_le_bytes(take(bytes)),
             location: Location {
                 file: u32::from_le_bytes(take(bytes)),
@@ -105,6 +120,7 @@ impl<'a> Entry<'a> {
             policy: u16::from_le_bytes(take(bytes)).into(),
             is_overlap: take(bytes) == [1],
             is_refusal: take(bytes) == [1],
+            has_untimed_label: take(bytes) == [1],
             label: text(take_slice(bytes)),
             action: text(take_slice(bytes)),
             observations: take_slice(bytes),
@@ -148,9 +164,19 @@ impl<'p> Codec<'p> {
         }
         row.append(tail);
 
+        let (arrival_us, backlog_us, has_untimed_label) = match event.arrival {
+            Arrival::Recorded { time_us, backlog_us, has_untimed_label } => {
+                (time_us, backlog_us, has_untimed_label)
+            }
+            Arrival::OnTime | Arrival::InRowOrder | Arrival::Unknown => (event.at_us, None, false),
+        };
+
         let logic = &self.policies[policy].logic;
         Entry {
-            position: [ordered(event.at_us), 0, 0, 0],
+            position: [ordered(arrival_us), 0, 0, 0],
+            at_us: event.at_us,
+            backlog_us: backlog_us.unwrap_or(NEVER_US),
+            has_untimed_label,
             known_us: event.label_known_us.unwrap_or(NEVER_US),
             location: Location::default(),
             policy,
@@ -212,7 +238,7 @@ impl<'p> Codec<'p> {
     pub(super) fn describe(&self, entry: &Entry<'_>) -> String {
         match (entry.location.line, self.policy(entry).event.id) {
             (0, Some(id)) => format!("event {}", self.value(entry, id)),
-            (0, None) => format!("the event at {}", iso(entry.at_us())),
+            (0, None) => format!("the event at {}", iso(entry.at_us)),
             (line, _) => format!("the event on line {line}"),
         }
     }
@@ -222,7 +248,7 @@ impl<'p> Codec<'p> {
         let event = &self.policy(&retry).event;
         let differs = |value: &usize| {
             let sent = self.value(&retry, *value);
-            let is_clock = !event.uses_caller_time() && sent == Value::Timestamp(retry.at_us());
+            let is_clock = !event.uses_caller_time() && sent == Value::Timestamp(retry.at_us);
             !is_clock && self.value(&original, *value) != sent
         };
 
@@ -244,8 +270,9 @@ impl<'p> Codec<'p> {
 
         let label = original.label.or(retry.label);
         let known_us = original.known_us.min(retry.known_us);
+        let has_untimed_label = original.has_untimed_label || retry.has_untimed_label;
         let mut bytes = Vec::new();
-        Entry { label, known_us, ..original }.write(&mut bytes);
+        Entry { label, known_us, has_untimed_label, ..original }.write(&mut bytes);
         Ok(bytes)
     }
 }
@@ -258,8 +285,11 @@ pub struct EventLog<'p> {
     pub has_made_up_dates: bool,
     pub(super) codec: Codec<'p>,
     scratch: Rc<dyn Scratch>,
-    /// The events by position and insertion order.
-    events: Sorter<5>,
+    /// The events by position and insertion order. The last part of a key replaces the first if the event's
+    /// file turns out to be a log.
+    events: Sorter<6>,
+    /// The files without arrival times, in insertion order.
+    files: Vec<RowOrder>,
     values: [Vec<u8>; 2],
     bytes: Vec<u8>,
 }
@@ -272,17 +302,19 @@ impl<'p> EventLog<'p> {
             codec: Codec::default(),
             scratch: scratch.clone(),
             events: Sorter::new(scratch),
+            files: Vec::new(),
             values: Default::default(),
             bytes: Vec::new(),
         }
     }
 
-    /// Adds an event. Events can be added in any order; those with equal timestamps keep theirs.
+    /// Adds an event. The rows of a file must be added together, and those that arrived at the same time
+    /// keep their order.
     pub fn add(&mut self, policy: &'p Policy, event: &PastEvent<'_>, location: Location) {
         self.add_ranked(policy, event, location, [0; 2]);
     }
 
-    /// Like [`EventLog::add`], but orders the events with equal timestamps by `rank` first.
+    /// Like [`EventLog::add`], but orders the events with equal arrival times by `rank` first.
     pub fn add_ranked(
         &mut self,
         policy: &'p Policy,
@@ -290,34 +322,62 @@ impl<'p> EventLog<'p> {
         location: Location,
         rank: [i64; 2],
     ) {
+        let max_age_us = policy.event.max_age_us();
         let policy = self.codec.register(policy);
         let entry = Entry { location, ..self.codec.entry(policy, event, &mut self.values) };
         self.bytes.clear();
         entry.write(&mut self.bytes);
 
+        let index = self.events.inserts();
+        let time = entry.position[0];
+        let mut time_in_log = time;
+        if let Arrival::InRowOrder | Arrival::Unknown = event.arrival {
+            if self.files.last().is_none_or(|order| order.file != location.file) {
+                let is_stated = event.arrival == Arrival::InRowOrder;
+                self.files.push(RowOrder::new(location.file, index, policy, event.at_us, is_stated));
+            }
+
+            let order = self.files.last_mut().expect("the file was added");
+            time_in_log = ordered(order.push(event.at_us, max_age_us));
+        }
+
         let [first, second] = rank.map(ordered);
-        self.events.insert([entry.position[0], first, second, 0, self.events.inserts()], &[&self.bytes]);
+        self.events.insert([time, first, second, 0, index, time_in_log], &[&self.bytes]);
     }
 
     /// Adds an encoded event of a registered policy.
     pub(super) fn add_encoded(&mut self, [time, first, second, third]: Position, bytes: &[u8]) {
-        self.events.insert([time, first, second, third, self.events.inserts()], &[bytes]);
+        self.events.insert([time, first, second, third, self.events.inserts(), time], &[bytes]);
     }
 
     pub(super) fn sort(self) -> SortedLog<'p> {
-        let EventLog { label_delay_us, has_made_up_dates, codec, scratch, events, .. } = self;
+        let EventLog { label_delay_us, has_made_up_dates, codec, scratch, events, files, .. } = self;
+        let mut events = events.finish();
+        if files.iter().any(RowOrder::is_log_with_late_rows) {
+            events = events.map_keys(|mut key @ [.., index, time_in_log]| {
+                let file = files[..files.partition_point(|order| order.start <= index)].last();
+                if file.is_some_and(RowOrder::is_log_with_late_rows) {
+                    key[0] = time_in_log;
+                }
+                key
+            });
+        }
+
+        let warnings = files.iter().filter_map(|order| order.warning(codec.policies[order.policy])).collect();
         let edits = Sorter::new(&scratch).finish();
-        SortedLog { label_delay_us, has_made_up_dates, codec, scratch, events: events.finish(), edits }
+        SortedLog { label_delay_us, has_made_up_dates, warnings, codec, scratch, events, edits }
     }
 }
 
-/// Events in time order, which can be read repeatedly.
+/// Events in their order of arrival, which can be read repeatedly.
 pub(super) struct SortedLog<'p> {
     pub(super) label_delay_us: Option<i64>,
     pub(super) has_made_up_dates: bool,
+    /// The order that was chosen for each file that leaves it in doubt.
+    pub(super) warnings: Vec<String>,
     pub(super) codec: Codec<'p>,
     pub(super) scratch: Rc<dyn Scratch>,
-    events: Sorted<5>,
+    events: Sorted<6>,
     /// The replacements of events by their index in `events`. An empty one removes the event.
     edits: Sorted<1>,
 }
@@ -326,7 +386,7 @@ impl SortedLog<'_> {
     /// Returns the arguments of [`Entry::read`] for each event.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Position, Cow<'_, [u8]>)> {
         let mut edits = self.edits.iter().peekable();
-        (0..).zip(self.events.iter()).filter_map(move |(index, ([position @ .., _], bytes))| {
+        (0..).zip(self.events.iter()).filter_map(move |(index, ([position @ .., _, _], bytes))| {
             let bytes = edits.next_if(|(key, _)| *key == [index]).map_or(bytes, |(_, edited)| edited);
             (!bytes.is_empty()).then_some((position, bytes))
         })
@@ -343,23 +403,22 @@ impl SortedLog<'_> {
         while let Some(([id, home, _], _)) = remaining.peek().cloned() {
             let mut firsts = FxHashMap::default();
             while let Some(([.., index], bytes)) = remaining.next_if(|(key, _)| key[..2] == [id, home]) {
-                let (time, bytes) = bytes.split_first_chunk().expect("a suspect starts with its time");
-                let entry = Entry::read([u64::from_le_bytes(*time), 0, 0, 0], bytes);
+                let entry = Entry::read(Position::default(), &bytes);
                 let Policy { event, trigger, .. } = self.codec.policy(&entry);
 
                 // A single-partition policy accepts the same ID for customers in different partitions.
                 let key = [event.id, trigger.is_local.then_some(event.home)];
                 let key = key.map(|value| Some(self.codec.value(&entry, value?).to_string()));
-                let (_, position, original) = match firsts.entry((entry.policy, key)) {
+                let (_, original) = match firsts.entry((entry.policy, key)) {
                     hash_map::Entry::Occupied(first) => first.into_mut(),
                     hash_map::Entry::Vacant(first) => {
-                        first.insert((index, entry.position, bytes.to_vec()));
+                        first.insert((index, bytes.to_vec()));
                         continue;
                     }
                 };
 
                 edits.insert([index], &[]);
-                match self.codec.merge(Entry::read(*position, original), entry) {
+                match self.codec.merge(Entry::read(entry.position, original), entry) {
                     Ok(merged) => {
                         *original = merged;
                         retries += 1;
@@ -368,7 +427,7 @@ impl SortedLog<'_> {
                 }
             }
 
-            for (index, _, bytes) in firsts.into_values() {
+            for (index, bytes) in firsts.into_values() {
                 edits.insert([index], &[&bytes]);
             }
         }
@@ -399,8 +458,8 @@ impl SortedLog<'_> {
         let mut suspects = Sorter::new(&self.scratch);
         let mut events = (0..).zip(self.iter());
         for ([index, id, home], _) in indexes.finish().iter() {
-            let (_, (position, bytes)) = events.find(|(other, _)| *other == index).expect("indexes ascend");
-            suspects.insert([id, home, index], &[&position[0].to_le_bytes(), &bytes]);
+            let (_, (_, bytes)) = events.find(|(other, _)| *other == index).expect("indexes ascend");
+            suspects.insert([id, home, index], &[&bytes]);
         }
 
         suspects.finish()

@@ -1,15 +1,18 @@
 //! Backtests and training sets from files of events, without a server.
 //!
-//! Events are sorted in temporary storage (`log`), and evaluated in time order by the production evaluator,
-//! with the clock set to each event's time. Memory holds only the rows that a window can still reach. In
-//! general, each decision is written to a private store (`state`). If no rule could notice those writes,
-//! plain arrays hold the rows instead (`windows`), which is much faster.
+//! Events are sorted in temporary storage (`log`), and evaluated in their order of arrival by the production
+//! evaluator, with the clock set to that time. Unless the input shows otherwise (`row_order`), an event
+//! arrives at its own time. Memory holds only the rows that a window can still reach. In general, each
+//! decision is written to a private store (`state`). If no rule could notice those writes, plain arrays hold
+//! the rows instead (`windows`), which is much faster.
 //!
 //! [`distributed`] divides a run into the tasks of a cluster.
 
 pub mod distributed;
+mod labels;
 mod log;
 mod routing;
+mod row_order;
 mod state;
 mod summary;
 mod warnings;
@@ -24,10 +27,11 @@ use crate::{
     examples::Examples,
     histories_read,
     import::evaluation_of,
-    replay::{FileOrigin, Origin, ReplayOutcome, Replayed},
+    replay::{FileOrigin, Origin, ReplayOutcome, Replayed, Sandbox},
     results::BacktestResult,
     training::{Aftermath, RowSink, TrainingSet},
 };
+use labels::RecentLabels;
 use log::{Entry, NEVER_US, SortedLog};
 use state::State;
 use std::{borrow::Cow, mem::take, sync::Arc};
@@ -154,14 +158,15 @@ impl<'p> OfflineRun<'p> {
     fn visible_ttl_us(&self, Policy { event, .. }: &Policy) -> Option<i64> {
         let ttl_us = event.ttl_from_event_us()?;
         let (first_us, last_us) = self.summary.times_us?;
+        let behind_us = self.summary.skew.behind_us;
         let is_visible = |reader: &Policy| {
             histories_read(reader)
                 .filter(|(_, table)| *table == event.table)
                 .map(|(source, _)| reader.logic.program.history_use(source).reach_us)
-                .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us))
+                .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us - behind_us))
         };
 
-        (last_us.min(self.period.end) - first_us >= ttl_us && self.readers().any(is_visible))
+        (last_us.min(self.period.end) - first_us >= ttl_us - behind_us && self.readers().any(is_visible))
             .then_some(ttl_us)
     }
 
@@ -189,7 +194,7 @@ impl<'p> OfflineRun<'p> {
             queries.is_none_or(|queries| queries.iter().any(|is_run| readers.next() == Some(true) && *is_run))
         };
         let sources = histories_read(policy).filter(|(_, id)| *id == event.table).map(|(source, _)| source);
-        Windows::new(&self.log.codec, table, sources.filter(is_read), keeps_actions)
+        Windows::new(&self.log.codec, table, sources.filter(is_read), keeps_actions, self.summary.skew)
     }
 
     /// Returns the event at `index` as a decision with an ID.
@@ -215,8 +220,8 @@ impl<'p> OfflineRun<'p> {
             policy: Cow::from(&id.name),
             pack: Cow::from(&id.pack),
             ruleset: id.ruleset,
-            decided_us: entry.at_us(),
-            at_us: entry.at_us(),
+            decided_us: entry.now_us(),
+            at_us: entry.at_us,
             event: values,
             columns: Cow::from(&event.columns),
             observations: Cow::default(),
@@ -259,11 +264,11 @@ impl<'p> OfflineRun<'p> {
         for (index, (position, bytes)) in (0..).zip(self.log.iter()) {
             let entry = &Entry::read(position, &bytes);
             let policy = self.log.codec.policy(entry);
-            if entry.at_us() >= self.period.end {
+            if entry.arrival_us() >= self.summary.arrivals_end_us(&self.period) {
                 break;
             }
 
-            pass.progress.step()?;
+            pass.progress.advance((entry.at_us < self.period.end).into())?;
             let is_new = index >= pass.next;
             let is_reported = is_new && self.reports(entry);
             let (observes, decides) = match pass.needs {
@@ -278,10 +283,10 @@ impl<'p> OfflineRun<'p> {
                 IdentifiedDecision { id: [0; 16], decision: self.decision(entry, take(&mut values)) }
             };
             if windows.is_none() {
-                state.advance(index, entry.at_us())?;
+                state.advance(index, entry)?;
             }
 
-            let origin = self.origin(entry, windows.as_ref(), &mut state)?;
+            let origin = self.origin(entry, windows.as_ref(), &state.labels, &mut state.sandbox)?;
             let outcome = match (observes, decides) {
                 (_, true) => state.sandbox.replay(policy, &mut decided, Origin::File(origin)).map(Some),
                 (true, _) => state.sandbox.observe(policy, &decided.decision, origin).map(|()| None),
@@ -325,10 +330,11 @@ impl<'p> OfflineRun<'p> {
         Ok(true)
     }
 
-    /// Returns whether the consumer receives an event. A later stage needs refusals for its own histories.
+    /// Returns whether the consumer receives an event. A later stage needs all for its own histories, even
+    /// refusals and those outside the period.
     fn reports(&self, entry: &Entry<'_>) -> bool {
-        let is_history = entry.is_overlap || entry.is_refusal && !matches!(self.share, Share::Observe { .. });
-        entry.at_us() >= self.period.start && !is_history
+        let is_measured = self.period.contains(&entry.at_us) && !entry.is_refusal;
+        !entry.is_overlap && (is_measured || matches!(self.share, Share::Observe { .. }))
     }
 
     /// Returns the way to evaluate an event, and loads the observations that it carries.
@@ -336,7 +342,8 @@ impl<'p> OfflineRun<'p> {
         &'a self,
         entry: &'a Entry<'a>,
         windows: Option<&'a Windows<'a>>,
-        state: &mut State<'_>,
+        labels: &'a RecentLabels,
+        sandbox: &mut Sandbox,
     ) -> Result<FileOrigin<'a>, Abort> {
         let windows = windows.map(|windows| windows.of(entry));
         let (queries, keeps_action) = match self.share {
@@ -344,11 +351,11 @@ impl<'p> OfflineRun<'p> {
             // A store needs complete decisions for its rows.
             Share::Observe { queries, keeps_actions } => (windows.map(|_| queries), keeps_actions),
             Share::Decide { queries } => {
-                *state.sandbox.observations() = self.carried(entry)?;
+                *sandbox.observations() = self.carried(entry)?;
                 (Some(queries), false)
             }
         };
-        Ok(FileOrigin { windows, queries, keeps_action })
+        Ok(FileOrigin { now_us: entry.now_us(), labels, windows, queries, keeps_action })
     }
 
     /// Returns the observations that earlier tasks have made for an event.
@@ -434,7 +441,7 @@ impl<'p> OfflineRun<'p> {
         result
     }
 
-    /// Produces all rows of a training set in time order. Fails like [`OfflineRun::backtest`].
+    /// Produces all rows of a training set in their order of arrival. Fails like [`OfflineRun::backtest`].
     pub fn export(
         &self,
         set: &TrainingSet<'_>,

@@ -1,9 +1,13 @@
 //! Assigns events to the buckets of a distributed run, and packs them into blocks.
 //!
 //! A bucket has all events of its keys. A key with too many events is cut into time slices instead, which go
-//! to different buckets. Each of those also receives the events that the windows of its slices reach.
+//! to different buckets. Each of those also receives the events that the windows of its slices reach,
+//! including those that can have overtaken one of its events.
 
-use super::log::{Codec, Entry, Position, push_slice, take, take_slice};
+use super::{
+    log::{Codec, Entry, Position, push_slice, take, take_slice},
+    summary::Skew,
+};
 use crate::scope::CLOCK_SHIFT_MAX_US;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
@@ -90,7 +94,12 @@ pub(super) struct Slices(BTreeMap<u64, Vec<i64>>);
 
 impl Slices {
     /// Finds the hot keys in a uniform sample of key hashes and times.
-    pub(super) fn new(stage: &Stage, buckets: u32, mut sample: Vec<(Option<u64>, i64)>) -> Slices {
+    pub(super) fn new(
+        stage: &Stage,
+        skew: Skew,
+        buckets: u32,
+        mut sample: Vec<(Option<u64>, i64)>,
+    ) -> Slices {
         let Some(overlap_us) = stage.overlap_us.filter(|_| buckets > 1) else { return Slices::default() };
         let bucket_size = sample.len().div_ceil(buckets as usize);
         let mut slices = BTreeMap::new();
@@ -105,7 +114,8 @@ impl Slices {
             let mut starts_us =
                 Vec::from_iter((1..count).map(|slice| events[slice * events.len() / count].1));
             starts_us.retain(|at_us| {
-                let is_distant = at_us.saturating_sub(start_us) > overlap_us / 2;
+                let is_distant =
+                    at_us.saturating_sub(start_us) > overlap_us.saturating_add(skew.width_us()) / 2;
                 start_us = if is_distant { *at_us } else { start_us };
                 is_distant
             });
@@ -115,11 +125,12 @@ impl Slices {
         Slices(slices)
     }
 
-    /// Adds an event to its bucket, and as history to the buckets of the later slices that reach it.
+    /// Adds an event to its bucket, and as history to the buckets of the other slices that reach it.
     pub(super) fn route(
         &self,
         codec: &Codec<'_>,
         stage: &Stage,
+        skew: Skew,
         entry: &Entry<'_>,
         blocks: &mut Blocks<'_>,
     ) -> Result<(), Abort> {
@@ -131,9 +142,14 @@ impl Slices {
 
         // A key has at most one slice per bucket, so no bucket receives an event twice.
         let slice_at = |at_us: i64| starts_us.partition_point(|start_us| *start_us <= at_us) as u64;
-        let own = slice_at(entry.at_us());
-        let last = slice_at(entry.at_us().saturating_add(overlap_us).saturating_add(CLOCK_SHIFT_MAX_US));
-        (own..=last).try_for_each(|slice| {
+        let own = slice_at(entry.at_us);
+        let first = slice_at(entry.at_us - skew.width_us());
+
+        // The overlap can be a TTL, which has removed fewer rows for an event that is ahead of the clock.
+        let last = slice_at(
+            entry.at_us.saturating_add(overlap_us).saturating_add(CLOCK_SHIFT_MAX_US + skew.ahead_us),
+        );
+        (first..=last).try_for_each(|slice| {
             blocks.push((key >> 1) + slice, &Entry { is_overlap: slice != own, ..*entry })
         })
     }

@@ -2,15 +2,21 @@
 
 use super::{
     OfflineRun,
+    labels::{RecentLabel, RecentLabels},
     log::{Entry, NEVER_US, Position},
+    summary::Skew,
     windows::is_clustered,
 };
 use crate::{MemoryScratch, histories_read, mapping::is_read, replay::Sandbox, scope::CLOCK_SHIFT_MAX_US};
-use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc};
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, binary_heap::PeekMut},
+    rc::Rc,
+};
 use tollgate_procedures::{abort::Abort, builtin::tables::TollgateLedgers, transaction::Outcome};
 use tollgate_rules::{
     Policy,
-    runtime::{decide, labels, ledgers, lists},
+    runtime::{decide, labels, ledgers, lists, stored_decision::LabelRecord},
 };
 use tollgate_schema::{catalog::TableKind, row::Slot, timestamp::MICROS_PER_DAY, value::Value};
 use tollgate_storage::dynamic;
@@ -21,7 +27,11 @@ const EXPIRY_EVENTS: u64 = 64;
 /// A change that follows an event.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
+    /// Writes the label, and hides it from older events.
+    HiddenLabel,
     Label,
+    /// Stops hiding the label, because no older event can arrive anymore.
+    LabelForAll,
     /// The index of a group of delayed rules, and the decision's action.
     FollowUp(usize, String),
     Removal,
@@ -49,7 +59,10 @@ struct Lifetime {
 pub(super) struct State<'r> {
     run: &'r OfflineRun<'r>,
     pub(super) sandbox: Sandbox,
+    pub(super) labels: RecentLabels,
     tasks: BinaryHeap<Reverse<Task>>,
+    /// The tasks that were overdue when their event arrived in a backlog. They wait for its as-of time.
+    backlog_tasks: BinaryHeap<Reverse<Task>>,
     /// The lifetime of each policy's rows.
     lifetimes: Vec<Lifetime>,
 }
@@ -69,7 +82,14 @@ impl<'r> State<'r> {
                 retention_us: retention_us(run, policy),
             }
         });
-        Ok(State { run, sandbox, tasks: BinaryHeap::new(), lifetimes: lifetimes.collect() })
+        Ok(State {
+            run,
+            sandbox,
+            labels: RecentLabels::new(),
+            tasks: BinaryHeap::new(),
+            backlog_tasks: BinaryHeap::new(),
+            lifetimes: lifetimes.collect(),
+        })
     }
 
     /// Schedules the tasks of the event at `index`, which `bytes` encodes. `action` is the result of its
@@ -77,28 +97,44 @@ impl<'r> State<'r> {
     pub(super) fn schedule(&mut self, index: u64, entry: &Entry<'_>, bytes: &[u8], action: Option<&str>) {
         let policy = self.run.log.codec.policy(entry);
         let Lifetime { reads_labels, ttl_us, retention_us } = self.lifetimes[entry.policy];
-        let after = |age_us: i64| entry.at_us().saturating_add(age_us);
+        let skew @ Skew { behind_us, ahead_us } = self.run.summary.skew;
+        let after = |age_us: i64| entry.at_us.saturating_add(age_us);
         let has_label = entry.known_us != NEVER_US;
         let is_fraud = has_label && policy.event.is_fraud(entry.label);
 
         // A fraud label revokes rewards only if it finds the row.
         let needed_until_us = if is_fraud { entry.known_us } else { i64::MIN };
-        let unread_us = retention_us.map(|retention_us| after(retention_us).max(needed_until_us));
+        let unread_us =
+            retention_us.map(|age_us| after(age_us).saturating_add(behind_us).max(needed_until_us));
         let removal_us = ttl_us.map(after).into_iter().chain(unread_us).min();
 
         let event = Rc::new((entry.position, bytes.into()));
         let mut schedule = |due_us, change| {
-            let follows_labels = change != Change::Label;
-            self.tasks.push(Reverse(Task { due_us, follows_labels, index, change, event: event.clone() }));
+            let follows_labels = change > Change::Label;
+            let is_overdue = entry.backlog_us != NEVER_US && due_us <= entry.arrival_us();
+            let tasks = if is_overdue && change != Change::LabelForAll {
+                &mut self.backlog_tasks
+            } else {
+                &mut self.tasks
+            };
+            tasks.push(Reverse(Task { due_us, follows_labels, index, change, event: event.clone() }));
         };
 
-        if (is_fraud || has_label && reads_labels) && entry.known_us <= removal_us.unwrap_or(i64::MAX) {
+        let is_stored_at = |time_us| time_us <= removal_us.unwrap_or(i64::MAX);
+        let is_hidden = has_label && reads_labels && !entry.has_untimed_label && skew.width_us() > 0;
+        if is_hidden && is_stored_at(entry.known_us - ahead_us) {
+            // An event that is dated after the label's time can arrive before it.
+            schedule(entry.known_us - ahead_us, Change::HiddenLabel);
+            schedule(entry.known_us.max(entry.arrival_us()).saturating_add(behind_us), Change::LabelForAll);
+        }
+        if (is_fraud || has_label && reads_labels && !is_hidden) && is_stored_at(entry.known_us) {
             schedule(entry.known_us, Change::Label);
         }
 
         for (number, follow_up) in policy.follow_ups.iter().enumerate() {
             if let Some(action) = action.filter(|_| follow_up.rules.logic.has_side_effects()) {
-                schedule(after(follow_up.delay_us), Change::FollowUp(number, action.to_string()));
+                let due_us = entry.now_us().saturating_add(follow_up.delay_us);
+                schedule(due_us, Change::FollowUp(number, action.to_string()));
             }
         }
 
@@ -107,15 +143,17 @@ impl<'r> State<'r> {
         }
     }
 
-    /// Runs the tasks that are due before the event at `index`, whose time is `now_us`.
-    pub(super) fn advance(&mut self, index: u64, now_us: i64) -> Result<(), Abort> {
-        while self.tasks.peek().is_some_and(|Reverse(task)| task.due_us <= now_us)
-            && let Some(Reverse(task)) = self.tasks.pop()
+    /// Runs the tasks that are due before the event at `index`.
+    pub(super) fn advance(&mut self, index: u64, entry: &Entry<'_>) -> Result<(), Abort> {
+        while let Some(task) = pop_due(&mut self.backlog_tasks, entry.now_us())
+            .or_else(|| pop_due(&mut self.tasks, entry.arrival_us()))
         {
             self.apply(task)?;
         }
 
         if index.is_multiple_of(EXPIRY_EVENTS) {
+            // No later event has an earlier as-of time.
+            let now_us = entry.arrival_us() - self.run.summary.skew.width_us();
             let policy = self.run.log.codec.policies[0];
             self.sandbox.expire_entries(policy, now_us);
 
@@ -135,6 +173,29 @@ impl<'r> State<'r> {
         let is_fraud = entry.known_us <= due_us && event.is_fraud(entry.label);
 
         self.sandbox.transaction(policy, due_us, |partitions, _| match change {
+            Change::HiddenLabel => {
+                let column = event.label.expect("only a policy with a label column has labels");
+                labels::write_label(event, partitions.store_mut(0), &decided.decision, column, entry.label)?;
+
+                let record = LabelRecord {
+                    column: event.label_columns[0].0.clone().into(),
+                    label: entry.label.map(|label| label.to_owned().into()),
+                    recorded_us: due_us,
+                    known_us: Some(entry.known_us),
+                    is_imported: false,
+                };
+                let home = decided.decision.event[policy.home()].clone();
+                self.labels.insert(
+                    decided.id,
+                    entry.at_us,
+                    RecentLabel { index, table: event.table, home, record },
+                );
+                Ok(())
+            }
+            Change::LabelForAll => {
+                self.labels.remove(decided.id, index);
+                Ok(())
+            }
             Change::Label => {
                 let column = event.label.expect("only a policy with a label column has labels");
                 let store = partitions.store_mut(0);
@@ -152,7 +213,9 @@ impl<'r> State<'r> {
                 let outcome = if is_denied { Outcome::Reject } else { policy.logic.outcome(&action) };
                 let mut values = decided.decision.event_for(&rules.event);
                 values.push(Value::Varchar(action));
-                decide::evaluate_in_background(rules, partitions, decided.id, values, due_us, outcome)?;
+
+                let at_us = entry.at_us.saturating_add(policy.follow_ups[number].delay_us);
+                decide::evaluate_in_background(rules, partitions, decided.id, values, at_us, outcome)?;
                 Ok(())
             }
             Change::Removal => {
@@ -164,6 +227,12 @@ impl<'r> State<'r> {
             }
         })
     }
+}
+
+/// Removes the first task if it is due at `now_us`.
+fn pop_due(tasks: &mut BinaryHeap<Reverse<Task>>, now_us: i64) -> Option<Task> {
+    let first = tasks.peek_mut().filter(|first| first.0.due_us <= now_us)?;
+    Some(PeekMut::pop(first).0)
 }
 
 /// Returns the age from which no rule or constraint reads a policy's rows, or `None` if there is none.

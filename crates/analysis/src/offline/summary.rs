@@ -17,8 +17,9 @@ pub(super) struct Summary {
     pub(super) retries: u64,
     /// The times of the first and last events.
     pub(super) times_us: Option<(i64, i64)>,
-    /// The time of the last event or label.
+    /// The time of the last event, arrival or label.
     pub(super) latest_us: Option<i64>,
+    pub(super) skew: Skew,
     /// The number of events before the end of the period.
     pub(super) replayed: u64,
     /// The number of events in the period.
@@ -32,6 +33,25 @@ pub(super) struct Summary {
     /// only the keys of histories that depend on the order of such events.
     #[serde(skip)]
     pub(super) ties: BTreeSet<(usize, usize)>,
+}
+
+/// The bounds on the difference between the time of an event and the clock at its arrival.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Skew {
+    pub(super) behind_us: i64,
+    pub(super) ahead_us: i64,
+}
+
+impl Skew {
+    /// Returns the most by which an event is older than one that arrived before it.
+    pub(super) fn width_us(self) -> i64 {
+        self.behind_us + self.ahead_us
+    }
+
+    fn include(&mut self, other: Skew) {
+        self.behind_us = self.behind_us.max(other.behind_us);
+        self.ahead_us = self.ahead_us.max(other.ahead_us);
+    }
 }
 
 /// The numbers of a policy's labeled events before the end of the period.
@@ -68,17 +88,18 @@ impl Summary {
             Summary { policies: vec![LabelCounts::default(); policies.len()], ..Summary::default() };
         let mut watched = Vec::from_iter(policies.iter().map(|policy| ordered_keys(policy)));
         let mut simultaneous = FxHashSet::default();
+        let mut previous_us = None;
 
         for (position, bytes) in log.iter() {
             let entry = &Entry::read(position, &bytes);
-            if summary.times_us.is_some_and(|(_, last_us)| last_us != entry.at_us()) {
+            if previous_us.replace(entry.at_us) != Some(entry.at_us) {
                 simultaneous.clear();
             }
             summary.add(log.codec.policy(entry), entry, period);
 
             watched[entry.policy].retain(|key| {
                 let value = log.codec.encoded(entry, *key).map(Vec::from);
-                let is_tied = entry.at_us() < period.end && !simultaneous.insert((entry.policy, *key, value));
+                let is_tied = entry.at_us < period.end && !simultaneous.insert((entry.policy, *key, value));
                 summary.ties.extend(is_tied.then_some((entry.policy, *key)));
                 !is_tied
             });
@@ -88,10 +109,12 @@ impl Summary {
     }
 
     fn add(&mut self, policy: &Policy, entry: &Entry<'_>, period: &Period) {
-        let at_us = entry.at_us();
+        let at_us = entry.at_us;
         let known_us = Some(entry.known_us).filter(|known_us| *known_us != NEVER_US);
-        self.times_us = Some((self.times_us.map_or(at_us, |(first_us, _)| first_us), at_us));
-        self.latest_us = self.latest_us.max(Some(at_us)).max(known_us);
+        let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
+        self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
+        self.latest_us = self.latest_us.max(Some(at_us.max(entry.arrival_us()))).max(known_us);
+        self.skew.include(Skew { behind_us: entry.arrival_us() - at_us, ahead_us: at_us - entry.now_us() });
 
         self.replayed += u64::from(at_us < period.end);
         if entry.is_refusal {
@@ -126,6 +149,7 @@ impl Summary {
         let times_us = self.times_us.into_iter().chain(other.times_us);
         self.times_us = times_us.reduce(|left, right| (left.0.min(right.0), left.1.max(right.1)));
         self.latest_us = self.latest_us.max(other.latest_us);
+        self.skew.include(other.skew);
         self.retries += other.retries;
         self.replayed += other.replayed;
         self.selected += other.selected;
@@ -146,6 +170,11 @@ impl Summary {
             counts.declined += other.declined;
             counts.declined_frauds += other.declined_frauds;
         }
+    }
+
+    /// Returns the time from which an arriving event can neither be in `period` nor affect one that is.
+    pub(super) fn arrivals_end_us(&self, period: &Period) -> i64 {
+        period.end.saturating_add(self.skew.behind_us)
     }
 
     /// Fails if no event is in the period.

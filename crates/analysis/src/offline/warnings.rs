@@ -8,7 +8,7 @@ use tollgate_rules::Policy;
 impl OfflineRun<'_> {
     /// Returns a message for everything that the run cannot reproduce, and for likely mistakes in the input.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.log.warnings.clone();
         if self.log.has_made_up_dates {
             warnings.push("the file has no dates, so those shown are made up and start on 2000-01-01".into());
         }

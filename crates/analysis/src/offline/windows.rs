@@ -3,7 +3,10 @@
 //! Such rows need no indexes, undo log or updates, so each key has one byte array, which is much faster than
 //! a store. A row has up to two versions, without and with its label.
 
-use super::log::{Codec, Entry, NEVER_US};
+use super::{
+    log::{Codec, Entry, NEVER_US},
+    summary::Skew,
+};
 use crate::scope::CLOCK_SHIFT_MAX_US;
 use rustc_hash::FxHashMap;
 use std::{cell::Cell, ops::RangeInclusive};
@@ -32,6 +35,8 @@ const CACHED_TEXTS_MAX: usize = 256;
 
 /// The size of the label time and the lengths of both versions, which end each row.
 const TRAILER_BYTES: usize = 16;
+/// The bit of the last length that marks a label without a time. Its label time is then that of its arrival.
+const UNTIMED: u32 = 1 << 31;
 
 /// The source of a column that rules read.
 #[derive(Clone, Copy, PartialEq)]
@@ -49,7 +54,7 @@ struct History {
     /// The index of the key among the event's values.
     key: usize,
     time_offset: usize,
-    /// The age from which no rule reads a row.
+    /// The age from which no arriving event reads a row.
     retention_us: Option<i64>,
     columns: Vec<(usize, Source)>,
     /// The length of the fixed part of a row.
@@ -69,15 +74,17 @@ pub(super) fn is_clustered(table: &TableDef) -> bool {
     matches!(table.kind, TableKind::Table(TableOrganization::History { .. }))
 }
 
-/// Splits off the newest row, and returns the version that an event at `at_us` sees.
+/// Splits off the newest row, and returns the version that the event `reader` sees.
 #[inline(always)]
-fn pop<'a>(rows: &mut &'a [u8], width: usize, at_us: i64) -> Option<RowRef<'a>> {
+fn pop<'a>(rows: &mut &'a [u8], width: usize, reader: &Entry<'_>) -> Option<RowRef<'a>> {
     let (rest, trailer) = rows.split_last_chunk::<TRAILER_BYTES>()?;
     let trailer = u128::from_le_bytes(*trailer);
-    let (rest, labeled) = rest.split_at(rest.len() - (trailer >> 96) as usize);
+    let last = (trailer >> 96) as u32;
+    let (rest, labeled) = rest.split_at(rest.len() - (last & !UNTIMED) as usize);
     let (rest, unlabeled) = rest.split_at(rest.len() - (trailer >> 64) as u32 as usize);
     *rows = rest;
 
+    let at_us = if last & UNTIMED == 0 { reader.at_us } else { reader.arrival_us() };
     let (fixed, tail) = if trailer as i64 <= at_us { labeled } else { unlabeled }.split_at(width);
     Some(RowRef { fixed, tail })
 }
@@ -89,6 +96,7 @@ impl History {
         table: &TableDef,
         source: (usize, usize),
         keeps_actions: bool,
+        skew: Skew,
     ) -> Option<History> {
         let Policy { event, sources, logic, .. } = policy;
         let entity = &sources.entities[source.0];
@@ -108,7 +116,9 @@ impl History {
             source,
             key: entity.value,
             time_offset: path.time_offset,
-            retention_us: usage.reach_us.map(|reach_us| reach_us.saturating_add(CLOCK_SHIFT_MAX_US)),
+            retention_us: usage
+                .reach_us
+                .map(|reach_us| reach_us.saturating_add(CLOCK_SHIFT_MAX_US + skew.behind_us)),
             columns: Vec::new(),
             width: 0,
             strings: Vec::new(),
@@ -197,19 +207,19 @@ impl History {
         }
     }
 
-    /// Removes the rows that no event from `now_us` on can read.
-    fn sweep(&mut self, now_us: i64) {
+    /// Removes the rows that no event after `latest` can read.
+    fn sweep(&mut self, latest: &Entry<'_>) {
         let History { rows, width, time_offset, retention_us: Some(retention_us), .. } = self else {
             self.sweep_in = usize::MAX;
             return;
         };
 
-        let cutoff_us = now_us.saturating_sub(*retention_us);
+        let cutoff_us = latest.arrival_us().saturating_sub(*retention_us);
         let mut count = 0;
         rows.retain(|_, rows| {
             let mut rest = &rows[..];
             let mut old_bytes = rest.len();
-            while pop(&mut rest, *width, now_us).is_some_and(|row| row.integer(*time_offset, 8) > cutoff_us) {
+            while pop(&mut rest, *width, latest).is_some_and(|row| row.integer(*time_offset, 8) > cutoff_us) {
                 old_bytes = rest.len();
                 count += 1;
             }
@@ -240,8 +250,10 @@ impl<'r> Windows<'r> {
         table: &'r TableDef,
         sources: impl Iterator<Item = (usize, usize)>,
         keeps_actions: bool,
+        skew: Skew,
     ) -> Option<Windows<'r>> {
-        let histories = sources.map(|source| History::new(codec.policies[0], table, source, keeps_actions));
+        let histories =
+            sources.map(|source| History::new(codec.policies[0], table, source, keeps_actions, skew));
         let histories = histories.collect::<Option<_>>()?;
         Some(Windows { codec, table, histories, excess_rows: Cell::new(0), versions: Default::default() })
     }
@@ -270,25 +282,39 @@ impl<'r> Windows<'r> {
                 Some(rows) => rows,
                 None => history.rows.entry(key.into()).or_default(),
             };
+
+            // The row of a late event goes before those that overtook it.
+            let mut older = &rows[..];
+            let mut offset = older.len();
+            while pop(&mut older, history.width, entry)
+                .is_some_and(|row| row.integer(history.time_offset, 8) > entry.at_us)
+            {
+                offset = older.len();
+                excess_rows.set(excess_rows.get() + 1);
+            }
+            let newer = rows.split_off(offset);
+
             for version in [&*unlabeled, labeled] {
                 rows.extend_from_slice(&version.fixed);
                 rows.extend_from_slice(&version.tail);
             }
             rows.extend(known_us.to_le_bytes());
-            for version in [&*unlabeled, labeled] {
-                rows.extend(((version.fixed.len() + version.tail.len()) as u32).to_le_bytes());
+            let flag = if entry.has_untimed_label { UNTIMED } else { 0 };
+            for (version, flag) in [(&*unlabeled, 0), (labeled, flag)] {
+                rows.extend(((version.fixed.len() + version.tail.len()) as u32 | flag).to_le_bytes());
             }
+            rows.extend(newer);
 
             history.sweep_in -= 1;
             if history.sweep_in == 0 {
-                history.sweep(entry.at_us());
+                history.sweep(entry);
             }
         }
 
         (excess_rows.get() <= EXCESS_ROWS_MAX).then_some(())
     }
 
-    /// Returns the windows of an event, which must not be older than any row.
+    /// Returns the windows of the event that arrives next.
     pub(super) fn of<'a>(&'a self, entry: &'a Entry<'a>) -> EventWindows<'a> {
         EventWindows { windows: self, entry }
     }
@@ -305,7 +331,7 @@ impl<'a> EventWindows<'a> {
     /// Returns the event's rule inputs. Everything but the histories comes from a store that never changes.
     pub(crate) fn inputs(self, store: &'a Store, event: &'a [Value]) -> WindowInputs<'a> {
         let sources = &self.windows.codec.policies[0].sources;
-        let stores = Stores::without_transaction(store, &[], self.entry.at_us());
+        let stores = Stores::without_transaction(store, &[], self.entry.now_us());
         WindowInputs { store: StoreInputs::new(sources, stores, event), event: self }
     }
 }
@@ -352,9 +378,10 @@ impl RuleInputs for WindowInputs<'_> {
 
         let mut rest = &rows[..];
         let mut count = 0;
-        while let Some(row) = pop(&mut rest, history.width, entry.at_us()) {
+        while let Some(row) = pop(&mut rest, history.width, entry) {
             count += 1;
-            if row.integer(history.time_offset, 8) <= *times.end() && !visit(row) {
+            let time_us = row.integer(history.time_offset, 8);
+            if time_us < *times.start() || time_us <= *times.end() && !visit(row) {
                 break;
             }
         }

@@ -10,7 +10,10 @@ use std::{
 };
 use tollgate_rules::{model::text_of, runtime::journal::key_hash};
 use tollgate_schema::{
-    lake::{BATCH, CHANGES, DATE, ERASURES, EVENT, LABEL, LABEL_TIME, OFFSET, RESTORES, SOURCE, TIME},
+    lake::{
+        BATCH, CHANGES, DATE, ERASURES, EVENT, LABEL, LABEL_COMMIT_TIME, LABEL_TIME, OFFSET, RESTORES,
+        SOURCE, TIME,
+    },
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -108,7 +111,8 @@ impl Lake {
             && ![CHANGES, ERASURES].iter().any(|it| dataset == *it)
         {
             lake.labels = Some(lake.read_labels(root, &dataset.to_string_lossy())?);
-            columns.extend([(LABEL.to_string(), VARCHAR_DEFAULT), (LABEL_TIME.to_string(), Type::Timestamp)]);
+            columns.push((LABEL.to_string(), VARCHAR_DEFAULT));
+            columns.extend([LABEL_TIME, LABEL_COMMIT_TIME].map(|name| (name.to_string(), Type::Timestamp)));
         }
 
         Ok(Some(lake))
@@ -190,9 +194,12 @@ impl Lake {
         }
 
         if let Some(label) = self.labels.as_ref().and_then(|labels| labels.get(event)) {
-            let first = row.len() - 2;
+            let first = row.len() - 3;
             row[first] = label.value.clone();
             row[first + 1] = label.known_at.clone();
+            if !label.value.is_null() {
+                row[first + 2] = Value::Timestamp(label.position[0]);
+            }
         }
         true
     }

@@ -40,7 +40,7 @@ const POSITION_FIELDS: [(&str, FieldType); 5] = [
     (lake::SOURCE, TEXT),
     (lake::BATCH, FieldType::BigInt),
 ];
-const DECISION_FIELDS: [(&str, FieldType); 8] = [
+const DECISION_FIELDS: [(&str, FieldType); 9] = [
     (lake::EVENT, TEXT),
     (lake::POLICY, TEXT),
     ("tollgate_ruleset", TEXT),
@@ -49,6 +49,7 @@ const DECISION_FIELDS: [(&str, FieldType); 8] = [
     ("tollgate_rules", TEXT),
     ("tollgate_features", TEXT),
     (lake::ORIGIN, TEXT),
+    (lake::BACKLOG_TIME, TIME),
 ];
 const CHANGE_FIELDS: [(&str, FieldType); 10] = [
     ("kind", TEXT),
@@ -74,7 +75,7 @@ const RESTORE_FIELDS: [(&str, FieldType); 4] = [
 /// Returns the names that the columns of an exported table or stream must not have.
 pub(super) fn reserved_columns() -> impl Iterator<Item = &'static str> {
     let added = POSITION_FIELDS.iter().chain(&DECISION_FIELDS).map(|(name, _)| *name);
-    added.chain([lake::DATE, lake::LABEL, lake::LABEL_TIME])
+    added.chain([lake::DATE, lake::LABEL, lake::LABEL_TIME, lake::LABEL_COMMIT_TIME])
 }
 
 fn fields(list: &[(&str, FieldType)]) -> Vec<Field> {
@@ -229,7 +230,7 @@ impl<'s> BatchFiles<'s> {
         let origin = match decision.extras.import {
             Some(import) => {
                 at.offset = import.position as u64;
-                "import"
+                lake::IMPORT
             }
             None if decision.extras.is_refusal => lake::REFUSAL,
             None => "live",
@@ -257,6 +258,7 @@ impl<'s> BatchFiles<'s> {
             Value::Varchar(evaluation.rules.join(",")),
             features.map_or(Value::Null, Value::Varchar),
             origin.into(),
+            decision.extras.backlog_us.map_or(Value::Null, Value::Timestamp),
         ]);
 
         self.push(&name, &columns, row, at)?;

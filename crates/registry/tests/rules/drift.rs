@@ -277,8 +277,15 @@ fn imported_history_is_a_baseline_for_the_fields_that_it_has() {
     let at_us = world.day(-700).start;
     let events = Vec::from_iter((0..500).map(|_| {
         let values = world.event(at_us, |event| event.device = None);
-        let event =
-            PastEvent { values, at_us, label: None, label_known_us: None, action: None, is_refusal: false };
+        let event = PastEvent {
+            values,
+            at_us,
+            label: None,
+            label_known_us: None,
+            action: None,
+            is_refusal: false,
+            arrival: Default::default(),
+        };
         ImportedEvent::new(&policy, event).unwrap()
     }));
     for events in events.chunks(100) {

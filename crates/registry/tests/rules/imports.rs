@@ -75,6 +75,7 @@ impl Shop {
             label_known_us,
             action: None,
             is_refusal: false,
+            arrival: Default::default(),
         };
         let events = vec![
             ImportedEvent::new(self.database.registry().policies().get("p", "p").unwrap(), event).unwrap(),
@@ -140,8 +141,15 @@ fn import_locks_only_the_partitions_of_its_events() {
     let mut import = |customer: i64, id: i64| {
         let mut values = [customer, id, 0, 0, customer].map(Value::BigInt).to_vec();
         values.insert(1, Value::Timestamp(at_us));
-        let event =
-            PastEvent { values, at_us, label: None, label_known_us: None, action: None, is_refusal: false };
+        let event = PastEvent {
+            values,
+            at_us,
+            label: None,
+            label_known_us: None,
+            action: None,
+            is_refusal: false,
+            arrival: Default::default(),
+        };
         let event =
             ImportedEvent::new(shop.database.registry().policies().get("p", "p").unwrap(), event).unwrap();
         let expected = [ring.partition_of_int(customer), ring.partition_of_bytes(&event.id)];

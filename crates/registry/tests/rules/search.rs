@@ -204,6 +204,7 @@ impl World {
         if imported_us.is_some() {
             let event = PastEvent {
                 is_refusal: false,
+                arrival: Default::default(),
                 values,
                 at_us,
                 label: label.map(Into::into),

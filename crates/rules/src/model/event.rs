@@ -132,6 +132,21 @@ impl EventTable {
         self.is_time_given && self.time_bounds.mode != TimeMode::Arrival
     }
 
+    /// Returns whether the windows of a late event also cover the events that overtook it.
+    pub fn follows_arrival(&self) -> bool {
+        !self.time_bounds.is_replay()
+    }
+
+    /// Returns the most by which a caller's timestamp may be behind the clock.
+    pub fn max_age_us(&self) -> i64 {
+        self.time_bounds.max_age_us
+    }
+
+    /// Returns the most by which a caller's timestamp may be ahead of the clock.
+    pub fn max_ahead_us(&self) -> i64 {
+        self.time_bounds.max_ahead_us
+    }
+
     /// Returns the policy's `max_age` as text, if it is less than the usual day.
     pub fn lowered_max_age(&self) -> Option<String> {
         let TimeBounds { mode, max_age_us, .. } = self.time_bounds;

@@ -12,6 +12,8 @@ pub struct ImportDefaults {
     pub label_time: Option<String>,
     /// The time from an event until its label became known, for rows without a label time.
     pub label_delay_us: Option<i64>,
+    /// The column with the time at which each event arrived, or a pseudocolumn that states the order.
+    pub arrival_time: Option<String>,
     /// The `strptime` format of timestamps.
     pub time_format: Option<String>,
     /// The unit of times that count from an arbitrary start.
@@ -33,6 +35,7 @@ impl ImportDefaults {
             label_column: overrides.label_column.clone().or_else(|| self.label_column.clone()),
             label_time: overrides.label_time.clone().or_else(|| self.label_time.clone()),
             label_delay_us: if has_timing { overrides.label_delay_us } else { self.label_delay_us },
+            arrival_time: overrides.arrival_time.clone().or_else(|| self.arrival_time.clone()),
             time_format: overrides.time_format.clone().or_else(|| self.time_format.clone()),
             time_unit_us: overrides.time_unit_us.or(self.time_unit_us),
             number_format: overrides.number_format.or(self.number_format),
