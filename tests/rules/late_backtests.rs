@@ -235,6 +235,16 @@ fn order_of_a_file_is_detected_and_stated() {
 }
 
 #[test]
+fn rows_outlive_their_ttl_for_late_events() {
+    let counts = "features = { seen = 'holder.pays.within(\"1d\").size() * 10 + holder.pays.size()' }";
+    let rows = ["2026-03-01T10:10:00,", "@10:00:00,@10:30:00", "@11:30:00,"];
+    let directory = workspace("", counts, "at,received", &rows);
+    let schema = SCHEMA.replace("(8));", "(8)) USING TTL 1 DAYS ON COLUMN at;");
+    fs::write(directory.path().join("shop/schema.sql"), schema).unwrap();
+    assert_eq!(seen(directory.path(), "--arrival-time received"), [0, 11, 11]);
+}
+
+#[test]
 fn invalid_arrival_times_are_reported() {
     for (event_keys, column, expected) in [
         ("", "recieved", "did you mean received?"),

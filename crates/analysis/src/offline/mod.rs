@@ -154,20 +154,21 @@ impl<'p> OfflineRun<'p> {
         self.log.codec.policies.iter().flat_map(|policy| policy.with_follow_ups())
     }
 
-    /// Returns the TTL of a policy's events, if it is short enough to affect any rule.
+    /// Returns the age at which a policy's events expire, if their TTL is short enough to affect any rule.
     fn visible_ttl_us(&self, Policy { event, .. }: &Policy) -> Option<i64> {
         let ttl_us = event.ttl_from_event_us()?;
         let (first_us, last_us) = self.summary.times_us?;
-        let behind_us = self.summary.skew.behind_us;
         let is_visible = |reader: &Policy| {
             histories_read(reader)
                 .filter(|(_, table)| *table == event.table)
                 .map(|(source, _)| reader.logic.program.history_use(source).reach_us)
-                .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us - behind_us))
+                .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us))
         };
 
-        (last_us.min(self.period.end) - first_us >= ttl_us - behind_us && self.readers().any(is_visible))
-            .then_some(ttl_us)
+        // As on a server, rows outlive the TTL for as long as a late event can need them.
+        let delay_us = self.readers().map(|reader| reader.expiry_delay_us(event.table)).max()?;
+        let span_us = last_us.min(self.period.end) - first_us + self.summary.skew.behind_us;
+        (span_us >= ttl_us && self.readers().any(is_visible)).then_some(ttl_us + delay_us)
     }
 
     /// Returns empty windows, or `None` if the run needs a store.

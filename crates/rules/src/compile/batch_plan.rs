@@ -344,7 +344,9 @@ impl Planner<'_> {
             let offset = sources.entities[entity].histories[history].time_offset as u32;
             let window_us = logic.program.history_use(source).reach_us;
             let window_us = window_us.filter(|_| time == Some(Slot::Fixed { offset }));
-            let reach_us = window_us.into_iter().chain(event.ttl_from_event_us()).min();
+            let expiry_us =
+                event.ttl_from_event_us().map(|ttl_us| ttl_us + self.policy.expiry_delay_us(event.table));
+            let reach_us = window_us.into_iter().chain(expiry_us).min();
             stage.overlap_us = stage.overlap_us.zip(reach_us).map(|(longest, other)| longest.max(other));
         }
     }
