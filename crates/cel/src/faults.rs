@@ -46,7 +46,7 @@ pub fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// The part of an event that keeps an expression from having a value. Only a sum can fail on an earlier event.
+/// The part of an event, or of an earlier one, that keeps an expression from having a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("{name} is missing")]
