@@ -21,5 +21,5 @@ mod version;
 
 pub use database_id::DatabaseId;
 pub use version::{
-    FORMAT_VERSION, LAYOUT_VERSION, PREVIOUS_FORMAT_VERSION, UnsupportedVersion, check_version,
+    FORMAT_VERSION, LAYOUT_VERSION, PREVIOUS_FORMAT_VERSION, UnsupportedVersion, check_layout, check_version,
 };

@@ -20,7 +20,7 @@ pub struct UnsupportedVersion(pub u32);
 
 impl UnsupportedVersion {
     fn remedy(self) -> &'static str {
-        if self.0 > FORMAT_VERSION {
+        if self.0 > FIRST_FORMAT_VERSION {
             "it comes from a newer release, so upgrade Tollgate"
         } else {
             "it comes from an earlier development build. Export the data with that build and load it into a \
@@ -29,7 +29,7 @@ impl UnsupportedVersion {
     }
 }
 
-/// Checks a version that was read from a file or received from a peer.
+/// Checks the version of a data directory, a backup or a peer.
 ///
 /// # Errors
 ///
@@ -40,4 +40,13 @@ pub fn check_version(found: u32) -> Result<(), UnsupportedVersion> {
     } else {
         Err(UnsupportedVersion(found))
     }
+}
+
+/// Checks the version in a log segment, round, block or snapshot file.
+///
+/// # Errors
+///
+/// Fails unless it is [`LAYOUT_VERSION`].
+pub fn check_layout(found: u32) -> Result<(), UnsupportedVersion> {
+    if found == LAYOUT_VERSION { Ok(()) } else { Err(UnsupportedVersion(found)) }
 }

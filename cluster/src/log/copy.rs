@@ -13,7 +13,7 @@ use super::batch::GroupAppend;
 use super::format::{self, RECORD_ALIGN, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::index::{Location, LogIndex};
 use super::segment::{parse_segment_name, segment_name};
-use crate::{UnsupportedVersion, check_version};
+use crate::{UnsupportedVersion, check_layout};
 
 /// An open segment file. Its first `bytes` bytes do not change while the [`LogFiles`] value exists, even if
 /// the file is removed.
@@ -127,7 +127,7 @@ impl CopiedLog {
     ) -> Result<(), CopiedLogError> {
         let header =
             SegmentHeader::decode(segment).map_err(|reason| CopiedLogError::Corrupt(reason.to_string()))?;
-        check_version(header.version)?;
+        check_layout(header.version)?;
 
         let found = (header.number, header.first_sequence);
         if let Some(expected) = self.next

@@ -10,7 +10,7 @@ use tollgate_disk::Disk;
 use super::error::LogError;
 use super::format::{self, RECORD_ALIGN, RawRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
-use crate::check_version;
+use crate::check_layout;
 
 /// A segment file and its header.
 pub(super) struct SegmentFile {
@@ -37,7 +37,7 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes).map_err(|reason| LogError::corrupt(&path, 0, reason))?;
-        if let Err(error) = check_version(header.version) {
+        if let Err(error) = check_layout(header.version) {
             return Err(LogError::Version { path, error });
         }
 

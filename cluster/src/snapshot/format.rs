@@ -10,7 +10,7 @@ use tollgate_disk::DataFile;
 
 use super::{Section, SnapshotHeader};
 use crate::log::{Membership, SnapshotMeta, read_u32, read_u64};
-use crate::{DatabaseId, LAYOUT_VERSION, UnsupportedVersion, check_version};
+use crate::{DatabaseId, LAYOUT_VERSION, UnsupportedVersion, check_layout};
 
 pub(super) const FILE_HEADER_BYTES: usize = 24;
 pub(super) const SECTION_HEADER_BYTES: usize = 24;
@@ -200,7 +200,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
     }
 
     // After the checksum, so that a corrupt version field counts as corruption and allows a fallback.
-    check_version(read_u32(header, 8)).map_err(SnapshotFormatError::Version)?;
+    check_layout(read_u32(header, 8)).map_err(SnapshotFormatError::Version)?;
     let (files, head) = decode_data_files(head).ok_or("the list of data files is truncated")?;
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
         .map_err(|error| format!("the metadata is not a valid SnapshotHeadV1: {error}"))?;

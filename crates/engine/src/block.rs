@@ -9,7 +9,7 @@
 //! | rest | effects (see `docs/internals/storage-format.md`) |
 
 use bytes::Bytes;
-use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_layout};
 
 const VERSION: u8 = LAYOUT_VERSION as u8;
 const HEADER_BYTES: usize = 17;
@@ -55,7 +55,7 @@ pub fn decode(bytes: &Bytes) -> Result<Block, BlockError> {
     if bytes.len() < HEADER_BYTES {
         return Err(BlockError::Short(bytes.len()));
     }
-    check_version(bytes[0].into())?;
+    check_layout(bytes[0].into())?;
 
     let read_u32 =
         |offset: usize| u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"));

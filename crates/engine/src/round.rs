@@ -19,7 +19,7 @@
 
 use crate::call::PartitionId;
 use bytes::{Buf, Bytes};
-use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_version};
+use tollgate_cluster::{LAYOUT_VERSION, UnsupportedVersion, check_layout};
 
 const HEADER_BYTES: usize = 3;
 const PART_HEADER_BYTES: usize = 7;
@@ -100,7 +100,7 @@ fn split_receipts(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 /// partitions.
 pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
     let [version, low, high, ref body @ ..] = bytes[..] else { return Err(RoundError::Malformed) };
-    check_version(version.into())?;
+    check_layout(version.into())?;
     let found = u16::from_le_bytes([low, high]);
     if found != partitions {
         return Err(RoundError::Partitions { found, expected: partitions });
