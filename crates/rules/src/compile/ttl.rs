@@ -58,7 +58,11 @@ impl PolicyCompiler<'_> {
         let age_us = bounds.max_age_us.min(allowed_us);
         let room_us = windows.iter().map(ExpiringWindow::room_us).fold(i64::MAX, i64::min);
         bounds.retained_age_us = age_us.max(room_us);
-        policy.expiry_delays = windows.iter().filter_map(|window| window.expiry_delay(age_us)).collect();
+
+        // An operator who has cut a window may need the disk space.
+        let is_cut = |table| windows.iter().any(|window| window.table == table && window.room_us() < 0);
+        let short = windows.iter().filter(|window| window.room_us() < age_us && !is_cut(window.table));
+        policy.expiry_delays = short.map(|window| (window.table, age_us - window.room_us())).collect();
 
         match self.definition.event.as_ref().and_then(|event| event.max_age.as_ref()) {
             None => bounds.max_age_us = age_us,
@@ -92,12 +96,5 @@ impl ExpiringWindow {
     fn allowed_age_us(&self) -> i64 {
         let tolerance_us = (self.reach_us / TOLERANCE_DIVISOR).max(TOLERANCE_MIN_US);
         self.room_us().max(tolerance_us).min(self.ttl_us)
-    }
-
-    /// Returns the table and how long its rows must outlive the TTL for an event that is `age_us` late. A
-    /// window that the TTL cuts delays nothing, because the operator may need the disk space.
-    fn expiry_delay(&self, age_us: i64) -> Option<(TableId, i64)> {
-        let room_us = self.room_us();
-        (0..age_us).contains(&room_us).then(|| (self.table, age_us - room_us))
     }
 }
