@@ -17,7 +17,7 @@ CREATE STREAM decided PARTITION ON COLUMN rider_id (rider_id UUID NOT NULL, emul
 
 const POLICY: &str = r#"
 policy = "promo"
-event = { table = "rides", time = "at", time_mode = "arrival", id = "id", label = "is_fraud" }
+event = { table = "rides", time = "at", time_mode = "arrival", id = "id", label = "is_fraud", optional_fields = ["emulator"] }
 entities.rider = { column = "rider_id", row = "riders" }
 http = { path = "/v1/rides", answer = { rules = "decision.rules", emulator = "emulator" } }
 lists.banned = { of = "rider_id" }

@@ -46,7 +46,7 @@ pub(crate) const NODE_WEIGHT_MAX: u32 = 50_000;
 pub(crate) const LEVELS_MAX: usize = 3;
 
 /// The location of a column within a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum ColumnLocation {
     Fixed { offset: u32, width: u8 },
     Tail { ordinal: u32 },

@@ -1,7 +1,7 @@
 //! The compiler's entry point, which turns expression source into a `Program`.
 
 use crate::{
-    check::{Checker, CompleteSums},
+    check::Checker,
     code::{ModelCall, NodeId, Origin, Subexpression},
     error::ExpressionError,
     names::Names,
@@ -159,11 +159,10 @@ impl Compiler<'_> {
         self.checker.builder.code.late_time_field = Some(time_field as u16);
     }
 
-    /// Leaves a sum without a value if a lookup fails for one of its rows. By default, it skips the row.
-    /// `action` is the table and column in which events record their action. Call this before compiling
-    /// anything.
-    pub fn require_complete_sums(&mut self, action: Option<(TableId, usize)>) {
-        self.checker.complete_sums = Some(CompleteSums { action });
+    /// Leaves a sum over `table` without a value if a lookup fails for one of its rows. By default, it skips
+    /// the row. Events record their action in `action_column`. Call this before compiling anything.
+    pub fn require_complete_sums(&mut self, table: TableId, action_column: usize) {
+        self.checker.action_column = Some((table, action_column));
     }
 
     /// Sets the actions of the events that a [complete sum](Compiler::require_complete_sums) may skip.

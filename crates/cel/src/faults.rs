@@ -22,6 +22,8 @@ pub struct RequiredFields {
     pub names: Vec<Option<String>>,
     /// The field that holds the key of each entity.
     pub keys: Vec<usize>,
+    /// The fields that are declared optional.
+    pub optional: Vec<usize>,
 }
 
 impl RequiredFields {
@@ -107,6 +109,9 @@ impl Analysis<'_> {
             // Only some models need all of their inputs, and this one has no score without them.
             Node::Score(model) => {
                 self.first_fault(code.models[model as usize].inputs.iter().map(|input| input.node), None)
+            }
+            Node::Given(operand) if self.scope.scalar(id) == Err(NoValue::Unlisted) => {
+                self.fault(operand, None)
             }
             Node::Given(_) => None,
             Node::Not(operand) => self.fault(operand, wanted.map(|wanted| !wanted)),

@@ -1,8 +1,11 @@
 //! Lookup tables: one column of a pack's CSV file, keyed by the file's first column.
 
 use crate::{
+    Program,
+    code::{Code, Node, NodeId, Resource, reachable},
     csv_file,
     scalar::{Kind, Scalar},
+    signatures::Function,
 };
 use ring::digest::{Digest, SHA256, digest};
 use std::{collections::BTreeMap, fmt};
@@ -13,13 +16,15 @@ pub(crate) struct LookupTable {
     /// The type of the values.
     pub(crate) kind: Kind,
     values: BTreeMap<String, Scalar<'static>>,
+    /// The names of the file and the column.
+    name: (String, String),
     /// The file's digest, the column and the key type.
     identity: (Digest, usize, Kind),
 }
 
 impl LookupTable {
     /// Reads `column` of a CSV file. `key_kind` is either [`Kind::Text`] or [`Kind::Integer`].
-    pub(crate) fn read(text: &str, key_kind: Kind, column: &str) -> Result<LookupTable, String> {
+    pub(crate) fn read(file: &str, text: &str, key_kind: Kind, column: &str) -> Result<LookupTable, String> {
         let mut reader = csv_file::reader_for(text).from_reader(text.as_bytes());
         let header = reader.headers().map_err(|error| error.to_string())?;
         let Some(index) = header.iter().position(|name| name == column) else {
@@ -56,13 +61,63 @@ impl LookupTable {
         let fits = |kind: &Kind| cells.values().all(|cell| parse(cell, *kind).is_some());
         let kind = [Kind::Bool, Kind::Decimal, Kind::Float].into_iter().find(fits).unwrap_or(Kind::Text);
         let values = cells.into_iter().filter_map(|(key, cell)| Some((key, parse(&cell, kind)?))).collect();
-        Ok(LookupTable { kind, values, identity: (digest(&SHA256, text.as_bytes()), index, key_kind) })
+        let name = (file.to_owned(), column.to_owned());
+        Ok(LookupTable { kind, values, name, identity: (digest(&SHA256, text.as_bytes()), index, key_kind) })
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Scalar<'_>> {
         Some(match self.values.get(key)? {
             Scalar::Text(text) => Scalar::Text(text.as_ref().into()),
             other => other.clone(),
+        })
+    }
+}
+
+impl Code {
+    /// Returns the lookups within `root` whose keys come from a history row.
+    pub(crate) fn row_lookups(&self, root: NodeId) -> Vec<NodeId> {
+        let mut parts =
+            reachable(vec![root], |node, pending| self.visit_parts(node, |part| pending.push(part)));
+        parts.retain(|part| self.row_lookup_table(*part).is_some());
+        parts
+    }
+
+    fn row_lookup_table(&self, id: NodeId) -> Option<&LookupTable> {
+        let Node::Call(Function::Lookup, arguments) = self.node(id) else { return None };
+        let Node::Resource(resource) = *self.node(arguments[0]) else { return None };
+        match &self.resources[usize::from(resource)] {
+            Resource::Lookup(table) if self.info(id).levels > 0 => Some(table),
+            _ => None,
+        }
+    }
+
+    /// Returns the tables in which aggregates look up past events without `given` or `coalesce`.
+    fn history_lookup_tables(&self) -> Vec<&LookupTable> {
+        let mut tables = Vec::new();
+        for aggregate in &self.aggregates {
+            let mut roots = Vec::new();
+            aggregate.visit_row_parts(|part| roots.push(part));
+
+            let parts = reachable(roots, |node, pending| self.visit_parts(node, |part| pending.push(part)));
+            let tests = parts.iter().filter(|part| matches!(self.node(**part), Node::Given(_)));
+            let tested = Vec::from_iter(tests.flat_map(|test| self.row_lookups(*test)));
+            let untested = parts.iter().filter(|part| !tested.contains(part));
+            tables.extend(untested.filter_map(|part| self.row_lookup_table(*part)));
+        }
+
+        tables
+    }
+}
+
+impl Program {
+    /// Returns a file and a key that `earlier` could look up for past events, if this program tries to and
+    /// finds no value.
+    pub fn lost_lookup_key<'p>(&'p self, earlier: &'p Program) -> Option<(&'p str, &'p str)> {
+        let old_tables = earlier.code().history_lookup_tables();
+        self.code().history_lookup_tables().into_iter().find_map(|new| {
+            let old = old_tables.iter().find(|old| old.name == new.name)?;
+            let key = old.values.keys().find(|key| !new.values.contains_key(*key))?;
+            Some((new.name.0.as_str(), key.as_str()))
         })
     }
 }

@@ -1,46 +1,121 @@
-//! Finds the fields without which an expression is unknown.
+//! Finds the fields and history columns without which an expression is unknown.
 
 use crate::{
     Program,
-    code::{Code, Node, NodeId},
+    code::{Code, ColumnLocation, Node, NodeId, Reducer, Step},
     compiler::ExpressionId,
+    signatures::Function,
 };
 use std::collections::BTreeSet;
+use tollgate_schema::catalog::TableDef;
 
-type Fields = BTreeSet<usize>;
+/// A field of the event, or a column of the innermost history row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    Field(usize),
+    Column(ColumnLocation),
+}
 
-/// What one node needs from the event, and what its result proves about the event.
+impl Input {
+    fn field(&self) -> Option<usize> {
+        match *self {
+            Input::Field(field) => Some(field),
+            Input::Column(_) => None,
+        }
+    }
+}
+
+type Inputs = BTreeSet<Input>;
+
+/// What one node needs, and what its result proves to be present.
 #[derive(Clone, Default)]
 struct Needs {
-    needed: Fields,
-    present_if_true: Fields,
-    present_if_false: Fields,
+    needed: Inputs,
+    present_if_true: Inputs,
+    present_if_false: Inputs,
 }
 
 impl Program {
     /// Returns the fields that conditions or values read without the protection of `given` or `coalesce`,
     /// including the keys of the entities that they read. `keys` holds the key field of each entity.
     pub fn fields_needed(&self, ids: impl Iterator<Item = ExpressionId>, keys: &[usize]) -> BTreeSet<usize> {
-        // Operands precede their nodes.
-        let mut all = Vec::new();
-        for id in self.code().ids() {
-            all.push(needs_of(self.code(), id, keys, &all));
-        }
-
-        ids.flat_map(|id| &all[self.root(id).0 as usize].needed).copied().collect()
+        let all = all_needs(self.code(), keys);
+        ids.flat_map(|id| &all[self.root(id).0 as usize].needed).filter_map(Input::field).collect()
     }
+
+    /// Returns whether any expression uses a field.
+    pub fn reads_field(&self, field: usize) -> bool {
+        let code = self.code();
+        code.ids().any(|id| matches!(*code.node(id), Node::Variable(read) if usize::from(read) == field))
+    }
+
+    /// Returns the source text of each sum that loses a row's other columns if `column` is NULL, without a
+    /// filter on it. `sources` are the indexes of each entity and its history over `table`.
+    pub fn sums_losing_rows(
+        &self,
+        sources: impl Iterator<Item = (usize, usize)> + Clone,
+        table: &TableDef,
+        column: usize,
+        keys: &[usize],
+    ) -> Vec<String> {
+        let code = self.code();
+        let all = all_needs(code, keys);
+        let of = |node: NodeId| &all[node.0 as usize];
+        let location = ColumnLocation::new(table.layout.slots[column], table.columns[column].column_type);
+        let column = Input::Column(location);
+
+        let is_filtered = |step: &Step| match *step {
+            Step::Filter(test) => {
+                of(test).needed.contains(&column) || of(test).present_if_true.contains(&column)
+            }
+            Step::Recent(_) | Step::Session(_) => false,
+        };
+        let loses_rows = |id: &NodeId| {
+            let Node::Aggregate(index) = *code.node(*id) else { return false };
+            let sum = &code.aggregates[index as usize];
+            let Some(element) = sum.element.filter(|_| sum.reducer == Reducer::Sum) else { return false };
+
+            // The action of a guarded lookup is not part of the value.
+            let value = match code.node(element) {
+                Node::Call(Function::Summand, arguments) => arguments[0],
+                _ => element,
+            };
+            let needed = &of(value).needed;
+            sources.clone().any(|source| source == (sum.entity.into(), sum.history.into()))
+                && needed.contains(&column)
+                && needed.iter().any(|other| *other != column && other.field().is_none())
+                && !sum.steps.iter().any(is_filtered)
+        };
+
+        code.ids().filter(loses_rows).map(|id| self.source_text(code.info(id).origin)).collect()
+    }
+}
+
+/// Returns the needs of each node.
+fn all_needs(code: &Code, keys: &[usize]) -> Vec<Needs> {
+    // Operands precede their nodes.
+    let mut all = Vec::new();
+    for id in code.ids() {
+        all.push(needs_of(code, id, keys, &all));
+    }
+
+    all
 }
 
 fn needs_of(code: &Code, id: NodeId, keys: &[usize], earlier: &[Needs]) -> Needs {
     let of = |node: NodeId| &earlier[node.0 as usize];
-    let key = |entity: u16| Fields::from([keys[usize::from(entity)]]);
+    let key = |entity: u16| Inputs::from([Input::Field(keys[usize::from(entity)])]);
     let mut needs = Needs::default();
     code.visit_parts(id, |part| needs.needed.extend(&of(part).needed));
 
     match *code.node(id) {
-        Node::Variable(field) => needs.needed = Fields::from([field.into()]),
+        Node::Variable(field) => needs.needed = Inputs::from([Input::Field(field.into())]),
+        Node::Column { level: 0, location, .. } => needs.needed = Inputs::from([Input::Column(location)]),
         Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => needs.needed.extend(key(entity)),
-        Node::Aggregate(index) => needs.needed.extend(key(code.aggregates[index as usize].entity)),
+        Node::Aggregate(index) => {
+            needs.needed.retain(|input| input.field().is_some());
+            needs.needed.extend(key(code.aggregates[index as usize].entity));
+        }
         Node::Observed(query) => return of(code.queries[usize::from(query)]).clone(),
         Node::Known(entity) => needs.present_if_true = key(entity),
         Node::Given(_) => needs.present_if_true = std::mem::take(&mut needs.needed),

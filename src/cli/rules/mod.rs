@@ -162,6 +162,14 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
             ))?;
         }
 
+        let optional = policy.logic.needed_optional_fields(&policy.event).join(", ");
+        if !optional.is_empty() {
+            let name = &policy.id.name;
+            print_line(&format!(
+                "rules of {name} that need these optional fields do not match without them: {optional}"
+            ))?;
+        }
+
         if let Some(max_age) = policy.event.lowered_max_age() {
             print_line(&format!("{} rejects events that are more than {max_age} late", policy.id.name))?;
         }

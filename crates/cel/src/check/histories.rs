@@ -5,10 +5,9 @@ use super::{Checked, Checker, Resolved};
 use crate::{
     aggregate::Range,
     calendar::UNITS,
-    code::{Aggregate, LEVELS_MAX, Node, NodeId, Reducer, Step, TooLarge, Window, reachable},
+    code::{Aggregate, LEVELS_MAX, Node, NodeId, Reducer, Step, TooLarge, Window},
     sample::RANK_MAX,
     scalar::{Kind, Scalar},
-    signatures::Function,
     syntax::{Name, Operator, Span, Syntax, SyntaxKind},
 };
 use tollgate_schema::{duration, row::Slot, suggest::did_you_mean};
@@ -16,10 +15,10 @@ use tollgate_schema::{duration, row::Slot, suggest::did_you_mean};
 /// A history method chain that has not yet been reduced to a scalar.
 #[derive(Clone, Debug)]
 pub(crate) struct Rows {
-    entity: usize,
-    history: usize,
+    pub(super) entity: usize,
+    pub(super) history: usize,
     windows: Vec<Window>,
-    steps: Vec<Step>,
+    pub(super) steps: Vec<Step>,
     pub(super) element: Option<NodeId>,
     is_distinct: bool,
 }
@@ -256,32 +255,10 @@ impl Checker<'_> {
         };
 
         if reducer == Reducer::Sum {
-            rows.element = Some(self.summand(&rows, element, span)?);
+            self.complete_sum(&mut rows, element, span)?;
         }
 
         self.aggregate(rows, reducer, result, span)
-    }
-
-    /// Returns `element`, made to fail the whole sum if a lookup in it fails for a row.
-    fn summand(&mut self, rows: &Rows, element: NodeId, span: Span) -> Checked<NodeId> {
-        let code = &self.builder.code;
-        let is_lookup =
-            |node| matches!(code.node(node), Node::Call(Function::Lookup, _)) && code.info(node).levels > 0;
-        let parts =
-            reachable(vec![element], |node, pending| code.visit_parts(node, |part| pending.push(part)));
-        let Some(sums) = self.complete_sums.filter(|_| parts.into_iter().any(is_lookup)) else {
-            return Ok(element);
-        };
-
-        let kind = code.kind(element);
-        let history = self.names.entities[rows.entity].histories[rows.history].table;
-        let mut arguments = vec![element];
-        if let Some((table, column)) = sums.action.filter(|(table, _)| *table == history) {
-            let text = &self.names.catalog.table(table).columns[column].name;
-            arguments.push(self.column(rows.entity, rows.history, Name { text, span }, 0, span)?);
-        }
-
-        self.node(Node::Call(Function::Summand, arguments.into()), kind, span)
     }
 
     /// Checks `rows.last().column` or `rows.first().column`.

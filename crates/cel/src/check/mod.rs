@@ -7,6 +7,7 @@ mod models;
 mod names;
 mod operators;
 mod special_forms;
+mod summands;
 
 #[cfg(test)]
 pub(crate) use functions::MATH_FUNCTIONS;
@@ -70,17 +71,12 @@ struct Definition {
     recorded: Vec<Subexpression>,
 }
 
-/// See [`Compiler::require_complete_sums`](crate::Compiler::require_complete_sums).
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CompleteSums {
-    pub(crate) action: Option<(TableId, usize)>,
-}
-
 /// The type checker, which holds the code compiled so far and the state of the current expression.
 #[derive(Debug)]
 pub(crate) struct Checker<'a> {
     names: Names<'a>,
-    pub(crate) complete_sums: Option<CompleteSums>,
+    /// See [`Compiler::require_complete_sums`](crate::Compiler::require_complete_sums).
+    pub(crate) action_column: Option<(TableId, usize)>,
     pub(crate) builder: CodeBuilder,
     pub(crate) texts: Vec<Arc<str>>,
     definitions: Vec<Definition>,
@@ -112,7 +108,7 @@ impl<'a> Checker<'a> {
     pub(crate) fn new(names: Names<'a>) -> Checker<'a> {
         Checker {
             names,
-            complete_sums: None,
+            action_column: None,
             builder: CodeBuilder::default(),
             texts: Vec::new(),
             definitions: Vec::new(),

@@ -1,4 +1,4 @@
-//! The element of a sum that contains a lookup. A file can lose a key that earlier events have, and skipping
+//! An operand of a sum that contains a lookup. A file can lose a key that earlier events have, and skipping
 //! those events would let a limit be passed.
 
 use super::{Arguments, Function};
@@ -8,13 +8,14 @@ use crate::{
     scalar::Scalar,
 };
 
-/// Evaluates the first argument. The second, if there is one, is the row's action. A rejected event may be
+/// Evaluates the first argument. The second is the row's action. A rejected event may be
 /// skipped, or one payment in an unlisted currency would stop all others of its merchant.
 pub(super) fn call<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let scope = arguments.scope;
     let is_rejected = || {
-        let action = arguments.nodes.get(1).and_then(|action| scope.text(*action).ok());
-        action.is_some_and(|action| scope.code.rejections.iter().any(|rejection| *rejection == action))
+        arguments
+            .text(1)
+            .is_ok_and(|action| scope.code.rejections.iter().any(|rejection| *rejection == action))
     };
 
     match arguments.scalar(0) {

@@ -37,7 +37,7 @@ fn fault(condition: &str, card: &str) -> Option<String> {
 
     let names = ["card", "", "at", "cents", "items", "code", "shop", "", ""];
     let names = names.map(|name| (!name.is_empty()).then(|| name.to_string()));
-    let required = RequiredFields { names: names.into(), keys: vec![0, 1] };
+    let required = RequiredFields { names: names.into(), keys: vec![0, 1], optional: Vec::new() };
     program.fault(id, &event, NOW, &observations, &required).map(|fault| fault.to_string())
 }
 

@@ -2,6 +2,7 @@
 
 use super::{operations::Harness, *};
 use serde_json::json;
+use tollgate_rules::deploy::change_warnings;
 
 const SCHEMA: &str = "
     CREATE TABLE pays (card VARCHAR(9) NOT NULL, cents BIGINT, currency VARCHAR(3), device VARCHAR(9),
@@ -113,40 +114,101 @@ fn given_and_coalesce_protect_only_what_they_enclose() {
     }
 }
 
+/// Returns a pack with these rates, whose limit adds `sum` over the device's payments. In it, `#` stands for
+/// a converted payment.
+fn converting(rates: &str, sum: &str) -> PackDef {
+    let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
+    let mut pack = pack("", &format!("{CONVERTED} + {sum} > 5000"), "action = 'REJECT'");
+    pack.files[1].1 = format!("currency,euros\n{rates}");
+    pack.files[2].1 = SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)");
+    pack
+}
+
 #[test]
 fn sum_does_not_skip_an_accepted_event_whose_lookup_fails() {
-    let converted = "p.cents * lookup('rates.csv', p.currency, 'euros')";
-    let with_rates = |rates: &str, summand: &str| {
-        let when = format!("{CONVERTED} + handset.pays.within('1d').sum(p, {summand}) > 5000");
-        let mut pack = pack("optional_fields = ['currency']", &when, "action = 'REJECT'");
-        pack.files[1].1 = format!("currency,euros\n{rates}");
-        pack.files[2].1 = SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)");
-        pack
+    let send = |harness: &mut Harness, cents, currency, device| {
+        pay(harness, "a", Some(cents), [Some(currency), Some(device)])
     };
 
-    // A long history is summed by running totals.
-    for earlier in [1, 1_000] {
-        let mut harness = Harness::new(&with_rates("EUR,1\nCHF,1\n", converted));
-        let send = |harness: &mut Harness, cents, currency, device| {
-            pay(harness, "a", Some(cents), [currency, Some(device)])
-        };
+    // A long history is summed by running totals or a summary.
+    for (sum, earlier) in [
+        ("handset.pays.within('1d').sum(p, #)", 1),
+        ("handset.pays.within('1d').sum(p, #)", 600),
+        ("coalesce(handset.pays.within('1d').sum(p, #), 0)", 1),
+        ("handset.pays.within('1d').map(p, #).filter(v, v > 0).sum()", 1),
+        ("handset.pays.within('1d').filter(p, p.card == card && # > 0).sum(p, #)", 600),
+    ] {
+        let mut harness = Harness::new(&converting("EUR,1\nCHF,1\n", sum));
         for device in ["francs", "others"].repeat(earlier) {
-            assert_eq!(send(&mut harness, 1, Some("EUR"), device), "APPROVE []");
+            assert_eq!(send(&mut harness, 1, "EUR", device), "APPROVE []");
         }
-        assert_eq!(send(&mut harness, 3_000, Some("CHF"), "francs"), "APPROVE []");
-        assert_eq!(send(&mut harness, 1, None, "others"), "APPROVE []");
-        assert!(send(&mut harness, 1, Some("XXX"), "others").starts_with("REJECT"));
+        assert_eq!(send(&mut harness, 3_000, "CHF", "francs"), "APPROVE []");
+        assert!(send(&mut harness, 1, "XXX", "others").starts_with("REJECT"));
 
-        harness.deploy(&with_rates("EUR,1\n", converted));
-        let fault =
-            "a lookup fails for an earlier event in handset.pays.within('1d').sum(p, p.cents * lookup(";
-        let answer = send(&mut harness, 3_000, Some("EUR"), "francs");
-        assert!(answer.starts_with("REJECT") && answer.contains(fault), "{answer}");
-        assert_eq!(send(&mut harness, 3_000, Some("EUR"), "others"), "APPROVE []");
+        harness.deploy(&converting("EUR,1\n", sum));
+        let answer = send(&mut harness, 3_000, "EUR", "francs");
+        let fault = "a lookup fails for an earlier event in handset.pays.within('1d')";
+        assert!(answer.starts_with("REJECT") && answer.contains(fault), "{sum}: {answer}");
+        assert_eq!(send(&mut harness, 3_000, "EUR", "others"), "APPROVE []", "{sum}");
 
-        harness.deploy(&with_rates("EUR,1\n", &format!("coalesce({converted}, 0)")));
-        assert_eq!(send(&mut harness, 1, Some("EUR"), "francs"), "APPROVE []");
+        harness.deploy(&converting("EUR,1\n", "handset.pays.within('1d').sum(p, coalesce(#, 0))"));
+        assert_eq!(send(&mut harness, 1, "EUR", "francs"), "APPROVE []");
     }
+}
+
+#[test]
+fn declined_event_does_not_block_a_sum_whose_table_records_no_action() {
+    let mut pack = converting("EUR,1\n", "holder.pays.within('1d').sum(p, #)");
+    pack.files[2].1 = SCHEMA.into();
+
+    let mut harness = Harness::new(&pack);
+    assert!(pay(&mut harness, "a", Some(1), [Some("XXX"), None]).starts_with("REJECT"));
+    assert_eq!(pay(&mut harness, "a", Some(1), [Some("EUR"), None]), "APPROVE []");
+}
+
+#[test]
+fn removing_a_key_that_past_events_need_is_a_breaking_change() {
+    let policies = |rates, sum| Harness::new(&converting(rates, sum)).0.registry().policies().clone();
+    for (sum, rates, is_breaking) in [
+        ("holder.pays.sum(p, #)", "EUR,1\n", true),
+        ("holder.pays.filter(p, # > 100).size()", "EUR,1\nCHF,\n", true),
+        ("holder.pays.sum(p, #)", "EUR,1\nCHF,2\nGBP,1\n", false),
+        ("holder.pays.sum(p, coalesce(#, 0))", "EUR,1\n", false),
+        ("holder.pays.sum(p, p.cents)", "EUR,1\n", false),
+    ] {
+        let before = policies("EUR,1\nCHF,1\n", sum);
+        let found = String::from_iter(change_warnings::breaking_changes(&before, &policies(rates, sum)));
+        assert_eq!(
+            found.contains("rates.csv no longer has a value for \"CHF\""),
+            is_breaking,
+            "{sum}: {found}"
+        );
+    }
+}
+
+#[test]
+fn sum_that_drops_events_without_an_optional_field_is_an_error() {
+    let optional = "optional_fields = ['currency']";
+    for (event, amount, sum, is_error) in [
+        (optional, "cents", "sum(p, #)", true),
+        ("", "cents * size(coalesce(currency, 'EUR'))", "sum(p, #)", true),
+        (optional, "cents", "sum(p, p.cents + size(p.currency))", true),
+        ("", CONVERTED, "sum(p, #)", false),
+        (optional, "cents", "sum(p, coalesce(#, p.cents))", false),
+        (optional, "cents", "filter(p, given(p.currency)).sum(p, #)", false),
+        (optional, "cents", "filter(p, p.currency != 'EUR').sum(p, #)", false),
+        (optional, "cents", "sum(p, size(p.currency))", false),
+    ] {
+        let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
+        let pack = pack(event, &format!("{amount} + holder.pays.{sum} > 500"), "action = 'REJECT'");
+        let errors = check_pack(&Registry::new(), &pack).err().map(|found| error_lines(&found));
+        assert_eq!(errors.is_some(), is_error, "{event} {amount} {sum}: {errors:?}");
+        assert!(errors.is_none_or(|errors| errors.contains("skips every event without currency")));
+    }
+
+    let harness = rejecting(optional, &format!("{CONVERTED} > 500"));
+    let policy = harness.0.registry().policies().get("wallet", "pay").unwrap().clone();
+    assert_eq!(policy.logic.needed_optional_fields(&policy.event), ["currency"]);
 }
 
 #[test]

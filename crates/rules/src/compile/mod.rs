@@ -317,10 +317,12 @@ impl PolicyCompiler<'_> {
         if self.is_synchronous() && !event.table.time_bounds.is_replay() {
             compiler.cover_later_events(event.table.time);
         }
-        if self.is_synchronous() {
-            let action = ColumnSource::Output(OutputField::Action);
-            let column = event.table.column_sources.iter().position(|source| *source == action);
-            compiler.require_complete_sums(column.map(|column| (event.table.table, column)));
+
+        let action = ColumnSource::Output(OutputField::Action);
+        if self.is_synchronous()
+            && let Some(column) = event.table.column_sources.iter().position(|source| *source == action)
+        {
+            compiler.require_complete_sums(event.table.table, column);
         }
 
         let features = self.named_expressions(&mut compiler);
@@ -350,6 +352,7 @@ impl PolicyCompiler<'_> {
             (&rules, scoring.as_ref()),
             &features,
         );
+        self.check_sums(&event.table, &entities, &program, required.as_ref());
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
         let is_local = effects.all(|effect| effect.is_local(&entities))

@@ -63,14 +63,56 @@ impl PolicyCompiler<'_> {
         };
         event.text_keys = keys.iter().copied().filter(can_be_omitted).collect();
 
+        let optional = (0..columns).filter(|field| is_optional(*field)).collect();
         let names = names.into_iter().zip(is_required).map(|(name, is_required)| is_required.then_some(name));
-        let required = RequiredFields { names: names.collect(), keys };
+        let required = RequiredFields { names: names.collect(), keys, optional };
         if let Some(inputs) = &mut event.inputs {
             inputs.required = RequiredFields { keys: Vec::new(), ..required.clone() };
             inputs.required_results = required_results;
         }
 
         Some(required)
+    }
+
+    /// Reports the sums that drop an accepted event because it lacks one of several columns.
+    pub(super) fn check_sums(
+        &mut self,
+        event: &EventTable,
+        entities: &[EntityPath],
+        program: &Program,
+        required: Option<&RequiredFields>,
+    ) {
+        let Some(required) = required else { return };
+        let table = self.context.catalog.table(event.table);
+        let may_be_omitted = |field: &usize| {
+            let parameter = &event.parameters[*field];
+            let is_computed =
+                event.inputs.iter().flat_map(|inputs| &inputs.assignments).any(|input| input.slot == *field);
+            let is_tested = !is_computed && required.names[*field].is_none() && program.reads_field(*field);
+
+            parameter.nullable
+                && event.defaults[*field].is_null()
+                && (is_tested || required.optional.contains(field))
+        };
+
+        let sources = entities.iter().enumerate().flat_map(|(entity, path)| {
+            let own = path.histories.iter().enumerate().filter(|(_, history)| history.table == event.table);
+            own.map(move |(history, _)| (entity, history))
+        });
+        let columns =
+            (0..event.parameters.len()).filter(may_be_omitted).filter_map(|field| event.column_of(field));
+
+        for column in columns {
+            let name = table.columns[column].name.to_ascii_lowercase();
+            for text in program.sums_losing_rows(sources.clone(), table, column, &required.keys) {
+                let offset = self.diagnostics.offset_of(&text).unwrap_or(self.definition.policy.span().start);
+                let message = format!(
+                    "`{text}` skips every event without {name}; write coalesce(e.{name}, …) to include such an \
+                     event e, or filter by given(e.{name}) to exclude it"
+                );
+                self.diagnostics.mistake(offset, message);
+            }
+        }
     }
 }
 

@@ -82,6 +82,20 @@ impl RuleLogic {
 
     /// Returns the names of the required fields that callers can omit, which makes rules match.
     pub fn omittable_required_fields<'l>(&'l self, event: &EventTable) -> Vec<&'l str> {
+        let name = |field: usize| self.required.as_ref()?.names[field].as_deref();
+        self.omittable_fields(event).into_iter().filter_map(name).collect()
+    }
+
+    /// Returns the names of the fields in `optional_fields` without which an adverse rule cannot match.
+    pub fn needed_optional_fields<'e>(&self, event: &'e EventTable) -> Vec<&'e str> {
+        let is_optional =
+            |field: &usize| self.required.as_ref().is_some_and(|required| required.optional.contains(field));
+        let fields = self.omittable_fields(event).into_iter().filter(is_optional);
+        fields.map(|field| event.parameters[field].name.as_str()).collect()
+    }
+
+    /// Returns the fields that adverse rules need and callers can omit.
+    fn omittable_fields(&self, event: &EventTable) -> Vec<usize> {
         let Some(required) = &self.required else { return Vec::new() };
         let conditions = self.rules.iter().filter(|rule| self.is_adverse(rule)).map(|rule| rule.condition);
         let formula = self.scoring.as_ref().and_then(|scoring| Some(scoring.formula.as_ref()?.expression));
@@ -92,8 +106,7 @@ impl RuleLogic {
                 && event.defaults[**field].is_null()
                 && !event.now_values.contains(field)
         };
-        let fields = read.range(..event.parameters.len()).filter(can_be_null);
-        fields.filter_map(|field| required.names[*field].as_deref()).collect()
+        read.range(..event.parameters.len()).filter(can_be_null).copied().collect()
     }
 
     /// Returns false if no rule can match an event. This is much cheaper than evaluating them.
