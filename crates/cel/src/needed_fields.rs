@@ -27,7 +27,7 @@ impl Input {
 
 type Inputs = BTreeSet<Input>;
 
-/// What one node needs, and what its result proves to be present.
+/// The inputs that a node requires, and those that must be present if it is true or false.
 #[derive(Clone, Default)]
 struct Needs {
     needed: Inputs,

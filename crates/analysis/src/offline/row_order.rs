@@ -8,8 +8,8 @@ use tollgate_schema::timestamp::MICROS_PER_SECOND;
 
 /// The lateness that concurrent requests can give to any number of rows.
 const JITTER_US: i64 = 60 * MICROS_PER_SECOND;
-/// Jitter is also at most this fraction of the time that the rows span, or a short file could not be told
-/// from a shuffled one.
+/// Limits jitter to the file's time span divided by this number. Otherwise, a shuffled file that covers only
+/// a short time would look like a log.
 const JITTER_DIVISOR: i64 = 20;
 /// A log can have this many consecutive delayed rows, or one part in this many of its rows.
 const RUN_ROWS: u64 = 10;
