@@ -26,7 +26,7 @@ pub enum NoValue {
     /// An event field, or a value derived from the event, is missing. This propagates to all dependent
     /// expressions.
     Event,
-    /// A lookup fails for a row of a sum. Like an overflow, this is not hidden by `given`.
+    /// A lookup fails for a row of an aggregate. Like an overflow, this is not hidden by `given`.
     Unlisted,
     /// An aggregate needs more rows than the scan limit allows. This propagates like an overflow.
     ScanLimit,

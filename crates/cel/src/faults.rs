@@ -56,7 +56,7 @@ pub enum Fault {
     /// The operation with this source text is undefined for the event's values.
     #[error("{0} has no value")]
     Undefined(String),
-    /// The sum with this source text would be too low.
+    /// The aggregate with this source text would be incomplete.
     #[error("a lookup fails for an earlier event in {0}")]
     Unlisted(String),
 }

@@ -1,4 +1,4 @@
-//! Finds the fields and history columns without which an expression is unknown.
+//! Finds the fields, history columns and lookups without which an expression is unknown.
 
 use crate::{
     Program,
@@ -9,18 +9,41 @@ use crate::{
 use std::collections::BTreeSet;
 use tollgate_schema::catalog::TableDef;
 
-/// A field of the event, or a column of the innermost history row.
+/// Something that an expression can lack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Input {
+    /// A field of the event.
     Field(usize),
+    /// A column of the innermost history row.
     Column(ColumnLocation),
+    /// The result of a lookup for the event itself.
+    OwnLookup(NodeId),
+    PastLookup(PastLookup),
+}
+
+/// A lookup whose key comes from a history row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PastLookup {
+    pub(crate) node: NodeId,
+    /// Whether its failure can leave the aggregate unknown.
+    pub(crate) is_guarded: bool,
 }
 
 impl Input {
     fn field(&self) -> Option<usize> {
         match *self {
             Input::Field(field) => Some(field),
-            Input::Column(_) => None,
+            _ => None,
+        }
+    }
+
+    /// Returns the input as it is outside a guard, which knows the action of the innermost row only.
+    fn guarded(self, code: &Code) -> Input {
+        match self {
+            Input::PastLookup(PastLookup { node, .. }) => {
+                Input::PastLookup(PastLookup { node, is_guarded: code.info(node).levels == 1 })
+            }
+            other => other,
         }
     }
 }
@@ -75,15 +98,10 @@ impl Program {
             let sum = &code.aggregates[index as usize];
             let Some(element) = sum.element.filter(|_| sum.reducer == Reducer::Sum) else { return false };
 
-            // The action of a guarded lookup is not part of the value.
-            let value = match code.node(element) {
-                Node::Call(Function::Summand, arguments) => arguments[0],
-                _ => element,
-            };
-            let needed = &of(value).needed;
+            let needed = &of(element).needed;
             sources.clone().any(|source| source == (sum.entity.into(), sum.history.into()))
                 && needed.contains(&column)
-                && needed.iter().any(|other| *other != column && other.field().is_none())
+                && needed.iter().any(|other| *other != column && matches!(other, Input::Column(_)))
                 && !sum.steps.iter().any(is_filtered)
         };
 
@@ -91,7 +109,41 @@ impl Program {
     }
 }
 
-/// Returns the needs of each node.
+/// Returns the lookups for the event itself that `conditions` make without `given` or `coalesce`.
+pub(crate) fn own_lookups(code: &Code, conditions: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
+    // Most programs have no lookup, and some are compiled for every request.
+    if code.ids().all(|id| code.lookup_table(id).is_none()) {
+        return BTreeSet::new();
+    }
+
+    let all = all_needs(code, &[]);
+    let needed = conditions.flat_map(|condition| &all[condition.0 as usize].needed);
+    needed.filter_map(|input| if let Input::OwnLookup(node) = input { Some(*node) } else { None }).collect()
+}
+
+/// Returns the lookups that aggregates make for their rows without `given` or `coalesce`.
+pub(crate) fn past_lookups(code: &Code) -> BTreeSet<PastLookup> {
+    let all = all_needs(code, &[]);
+    let mut lookups = BTreeSet::new();
+
+    for aggregate in &code.aggregates {
+        // A row reaches each part only if the filters before it were true.
+        let mut present = Inputs::new();
+        aggregate.visit_row_parts(|part| {
+            let needs = &all[part.0 as usize];
+            for input in needs.needed.difference(&present) {
+                if let Input::PastLookup(lookup) = input {
+                    lookups.insert(*lookup);
+                }
+            }
+            present.extend(&needs.present_if_true);
+        });
+    }
+
+    lookups
+}
+
+/// Returns the needs of each node. `keys` may be empty if fields do not matter.
 fn all_needs(code: &Code, keys: &[usize]) -> Vec<Needs> {
     // Operands precede their nodes.
     let mut all = Vec::new();
@@ -104,7 +156,7 @@ fn all_needs(code: &Code, keys: &[usize]) -> Vec<Needs> {
 
 fn needs_of(code: &Code, id: NodeId, keys: &[usize], earlier: &[Needs]) -> Needs {
     let of = |node: NodeId| &earlier[node.0 as usize];
-    let key = |entity: u16| Inputs::from([Input::Field(keys[usize::from(entity)])]);
+    let key = |entity: u16| Inputs::from_iter(keys.get(usize::from(entity)).copied().map(Input::Field));
     let mut needs = Needs::default();
     code.visit_parts(id, |part| needs.needed.extend(&of(part).needed));
 
@@ -113,8 +165,20 @@ fn needs_of(code: &Code, id: NodeId, keys: &[usize], earlier: &[Needs]) -> Needs
         Node::Column { level: 0, location, .. } => needs.needed = Inputs::from([Input::Column(location)]),
         Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => needs.needed.extend(key(entity)),
         Node::Aggregate(index) => {
-            needs.needed.retain(|input| input.field().is_some());
+            needs.needed.retain(|input| matches!(input, Input::Field(_) | Input::OwnLookup(_)));
             needs.needed.extend(key(code.aggregates[index as usize].entity));
+        }
+        Node::Call(Function::Lookup, _) => {
+            let past = Input::PastLookup(PastLookup { node: id, is_guarded: false });
+            needs.needed.insert(if code.info(id).levels == 0 { Input::OwnLookup(id) } else { past });
+        }
+        // The second argument, the row's action, is not part of the value.
+        Node::Call(Function::Guard, ref arguments) => {
+            let operand = of(arguments[0]);
+            let guarded = |inputs: &Inputs| inputs.iter().map(|input| input.guarded(code)).collect();
+            needs.needed = guarded(&operand.needed);
+            needs.present_if_true = guarded(&operand.present_if_true);
+            needs.present_if_false = guarded(&operand.present_if_false);
         }
         Node::Observed(query) => return of(code.queries[usize::from(query)]).clone(),
         Node::Known(entity) => needs.present_if_true = key(entity),

@@ -12,7 +12,7 @@ pub(crate) enum Family {
     Keys,
     Powers,
     Geo,
-    Summands,
+    PastLookups,
 }
 
 /// The type of a function parameter.
@@ -60,7 +60,7 @@ macro_rules! functions {
             Truncate,
             JoinKey,
             Lookup,
-            Summand,
+            Guard,
             $($($function,)*)*
         }
 
@@ -79,7 +79,7 @@ macro_rules! functions {
                 match self {
                     $($(Function::$function)|* => Family::$family,)*
                     Function::JoinKey | Function::Lookup => Family::Keys,
-                    Function::Summand => Family::Summands,
+                    Function::Guard => Family::PastLookups,
                     _ => Family::Numbers,
                 }
             }

@@ -494,7 +494,7 @@ impl<'a> Signatures<'a> {
             Node::Compare(operator, ..)
             | Node::CompareIntegers(operator, ..)
             | Node::Arithmetic(operator, ..) => operator,
-            Node::Call(Function::Summand, _) => &code.rejections,
+            Node::Call(Function::Guard, _) => &code.rejections,
             Node::Call(function, _) => function,
             Node::Resource(resource) => &code.resources[usize::from(*resource)],
             _ => return None,

@@ -215,13 +215,7 @@ impl Checker<'_> {
     }
 
     /// Checks a reducer of mapped values. `rank` applies only to `median` and `percentile`.
-    fn reduce_elements(
-        &mut self,
-        mut rows: Rows,
-        function: Name<'_>,
-        rank: u32,
-        span: Span,
-    ) -> Checked<NodeId> {
+    fn reduce_elements(&mut self, rows: Rows, function: Name<'_>, rank: u32, span: Span) -> Checked<NodeId> {
         let name = function.text;
         let Some(element) = rows.element else {
             let message = match name {
@@ -253,10 +247,6 @@ impl Checker<'_> {
                 return Err(self.error(function.span, message));
             }
         };
-
-        if reducer == Reducer::Sum {
-            self.complete_sum(&mut rows, element, span)?;
-        }
 
         self.aggregate(rows, reducer, result, span)
     }
@@ -291,7 +281,9 @@ impl Checker<'_> {
         }
     }
 
-    fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+    fn aggregate(&mut self, mut rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+        self.guard_lookups(&mut rows, span)?;
+
         let time_offset = self.time_offset(&rows, span)?;
         let aggregate = Aggregate {
             entity: rows.entity as u16,

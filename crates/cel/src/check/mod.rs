@@ -6,8 +6,8 @@ mod histories;
 mod models;
 mod names;
 mod operators;
+mod past_lookups;
 mod special_forms;
-mod summands;
 
 #[cfg(test)]
 pub(crate) use functions::MATH_FUNCTIONS;
@@ -75,7 +75,7 @@ struct Definition {
 #[derive(Debug)]
 pub(crate) struct Checker<'a> {
     names: Names<'a>,
-    /// See [`Compiler::require_complete_sums`](crate::Compiler::require_complete_sums).
+    /// See [`Compiler::guard_past_lookups`](crate::Compiler::guard_past_lookups).
     pub(crate) action_column: Option<(TableId, usize)>,
     pub(crate) builder: CodeBuilder,
     pub(crate) texts: Vec<Arc<str>>,

@@ -6,8 +6,8 @@ mod identifiers;
 mod keys;
 mod normal_forms;
 mod numbers;
+mod past_lookups;
 mod strings;
-mod summands;
 mod times;
 
 pub use normal_forms::parse_ip;
@@ -32,7 +32,7 @@ impl Function {
             Family::Keys => keys::call(self, &arguments),
             Family::Powers => numbers::power(self, &arguments),
             Family::Geo => geo::call(self, &arguments),
-            Family::Summands => summands::call(&arguments),
+            Family::PastLookups => past_lookups::call(&arguments),
         }
     }
 }

@@ -120,8 +120,12 @@ fn converting(rates: &str, sum: &str) -> PackDef {
     let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
     let mut pack = pack("", &format!("{CONVERTED} + {sum} > 5000"), "action = 'REJECT'");
     pack.files[1].1 = format!("currency,euros\n{rates}");
-    pack.files[2].1 = SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)");
+    pack.files[2].1 = with_action();
     pack
+}
+
+fn with_action() -> String {
+    SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)")
 }
 
 #[test]
@@ -157,13 +161,61 @@ fn sum_does_not_skip_an_accepted_event_whose_lookup_fails() {
 }
 
 #[test]
-fn declined_event_does_not_block_a_sum_whose_table_records_no_action() {
-    let mut pack = converting("EUR,1\n", "holder.pays.within('1d').sum(p, #)");
-    pack.files[2].1 = SCHEMA.into();
+fn no_aggregate_skips_an_accepted_event_whose_lookup_fails() {
+    for (value, earlier) in [
+        ("filter(p, # > 100).size() * 5000", 1),
+        ("filter(p, # > 100).size() * 5000", 600),
+        ("filter(p, # > 100).sum(p, p.cents)", 600),
+        ("max(p, #)", 1),
+        ("max(p, #)", 600),
+        ("avg(p, #)", 600),
+        ("map(p, lookup('rates.csv', p.currency, 'euros')).distinct().size()", 600),
+        ("exists(p, # > 100) ? 5000 : 0", 1),
+        ("filter(p, p.action != 'REJECT').all(p, # < 100) ? 0 : 5000", 1),
+    ] {
+        let value = format!("coalesce(handset.pays.within('1d').{value}, 0)");
+        let send = |harness: &mut Harness, cents, currency, device| {
+            pay(harness, "a", Some(cents), [Some(currency), Some(device)])
+        };
 
-    let mut harness = Harness::new(&pack);
-    assert!(pay(&mut harness, "a", Some(1), [Some("XXX"), None]).starts_with("REJECT"));
-    assert_eq!(pay(&mut harness, "a", Some(1), [Some("EUR"), None]), "APPROVE []");
+        let mut harness = Harness::new(&converting("EUR,1\nCHF,1\n", &value));
+        for device in ["francs", "others"].repeat(earlier) {
+            assert_eq!(send(&mut harness, 1, "EUR", device), "APPROVE []", "{value}");
+        }
+        assert_eq!(send(&mut harness, 3_000, "CHF", "francs"), "APPROVE []", "{value}");
+        assert!(send(&mut harness, 1, "XXX", "others").starts_with("REJECT"), "{value}");
+
+        harness.deploy(&converting("EUR,1\n", &value));
+        let answer = send(&mut harness, 3_000, "EUR", "francs");
+        assert!(answer.starts_with("REJECT") && answer.contains("a lookup fails"), "{value}: {answer}");
+        assert_eq!(send(&mut harness, 3_000, "EUR", "others"), "APPROVE []", "{value}");
+    }
+}
+
+#[test]
+fn lookup_that_would_skip_accepted_events_is_an_error() {
+    const RATE: &str = "lookup('rates.csv', p.currency, 'euros')";
+
+    for (has_action, amount, value, is_error) in [
+        (true, CONVERTED, "filter(p, # > 1).size()", false),
+        (false, CONVERTED, "sum(p, p.cents * #)", true),
+        (true, "cents", "filter(p, # > 1).size()", true),
+        (true, &format!("coalesce({CONVERTED}, 0)"), "sum(p, p.cents * #)", true),
+        (true, CONVERTED, "filter(p, holder.pays.exists(q, q.cents > #)).size()", true),
+        (false, "cents", "filter(p, coalesce(#, 0) > 1).size()", false),
+        (false, "cents", "filter(p, given(#) && # > 1).size()", false),
+        (true, "cents", "filter(p, given(#)).sum(p, #)", false),
+    ] {
+        let when = format!("{amount} + coalesce(holder.pays.{}, 0) > 500", value.replace('#', RATE));
+        let mut pack = pack("", &when, "action = 'REJECT'");
+        if has_action {
+            pack.files[2].1 = with_action();
+        }
+
+        let errors = check_pack(&Registry::new(), &pack).err().map(|found| error_lines(&found));
+        assert_eq!(errors.is_some(), is_error, "{has_action} {when}: {errors:?}");
+        assert!(errors.is_none_or(|errors| errors.contains("skips every earlier event whose key")));
+    }
 }
 
 #[test]
@@ -195,12 +247,14 @@ fn sum_that_drops_events_without_an_optional_field_is_an_error() {
         (optional, "cents", "sum(p, p.cents + size(p.currency))", true),
         ("", CONVERTED, "sum(p, #)", false),
         (optional, "cents", "sum(p, coalesce(#, p.cents))", false),
-        (optional, "cents", "filter(p, given(p.currency)).sum(p, #)", false),
-        (optional, "cents", "filter(p, p.currency != 'EUR').sum(p, #)", false),
+        (optional, CONVERTED, "filter(p, given(p.currency)).sum(p, #)", false),
+        (optional, CONVERTED, "filter(p, p.currency != 'EUR').sum(p, #)", false),
         (optional, "cents", "sum(p, size(p.currency))", false),
     ] {
         let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
-        let pack = pack(event, &format!("{amount} + holder.pays.{sum} > 500"), "action = 'REJECT'");
+        let mut pack = pack(event, &format!("{amount} + holder.pays.{sum} > 500"), "action = 'REJECT'");
+        pack.files[2].1 = with_action();
+
         let errors = check_pack(&Registry::new(), &pack).err().map(|found| error_lines(&found));
         assert_eq!(errors.is_some(), is_error, "{event} {amount} {sum}: {errors:?}");
         assert!(errors.is_none_or(|errors| errors.contains("skips every event without currency")));

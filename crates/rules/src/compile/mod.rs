@@ -322,7 +322,7 @@ impl PolicyCompiler<'_> {
         if self.is_synchronous()
             && let Some(column) = event.table.column_sources.iter().position(|source| *source == action)
         {
-            compiler.require_complete_sums(event.table.table, column);
+            compiler.guard_past_lookups(event.table.table, column);
         }
 
         let features = self.named_expressions(&mut compiler);
@@ -353,6 +353,7 @@ impl PolicyCompiler<'_> {
             &features,
         );
         self.check_sums(&event.table, &entities, &program, required.as_ref());
+        self.check_past_lookups(&program);
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
         let is_local = effects.all(|effect| effect.is_local(&entities))

@@ -114,6 +114,22 @@ impl PolicyCompiler<'_> {
             }
         }
     }
+
+    /// Reports the lookups that drop an accepted event from an aggregate if the file lacks its key.
+    pub(super) fn check_past_lookups(&mut self, program: &Program) {
+        if self.definition.event.is_none() || !self.is_synchronous() {
+            return;
+        }
+
+        for text in program.lookups_losing_rows() {
+            let offset = self.diagnostics.offset_of(&text).unwrap_or(self.definition.policy.span().start);
+            let message = format!(
+                "`{text}` skips every earlier event whose key is not in the file; give those a value with \
+                 coalesce({text}, …), or store the value with each event as a computed input"
+            );
+            self.diagnostics.mistake(offset, message);
+        }
+    }
 }
 
 /// Returns the name of the column or source field in each slot of the computed inputs.

@@ -1,15 +1,15 @@
-//! An operand of a sum that contains a lookup. A file can lose a key that earlier events have, and skipping
-//! those events would let a limit be passed.
+//! An operand that looks up a value for an earlier event. A file can lack a key that such events have, and
+//! skipping them would let a limit be passed.
 
-use super::{Arguments, Function};
+use super::Arguments;
 use crate::{
     code::{Node, NodeId},
     evaluate::{NoValue, Outcome, Scope},
     scalar::Scalar,
 };
 
-/// Evaluates the first argument. The second is the row's action. A rejected event may be
-/// skipped, or one payment in an unlisted currency would stop all others of its merchant.
+/// Evaluates the first argument. The second is the row's action. A rejected event may be skipped, or one
+/// payment in an unlisted currency would stop all others of its merchant.
 pub(super) fn call<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let scope = arguments.scope;
     let is_rejected = || {
@@ -22,17 +22,22 @@ pub(super) fn call<'a>(arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'
         Err(NoValue::Row) if !is_rejected() && is_unlisted(scope, arguments.nodes[0]) => {
             Err(NoValue::Unlisted)
         }
-        summand => summand.map(Some),
+        operand => operand.map(Some),
     }
 }
 
-/// Returns whether a node has no value because a file lacks the row's key.
+/// Returns whether a node has no value because a complete table lacks the row's key.
 fn is_unlisted(scope: &Scope<'_>, id: NodeId) -> bool {
-    let fails = |node: NodeId| scope.code.info(node).levels > 0 && scope.scalar(node).is_err();
+    let code = scope.code;
+    let fails = |node: NodeId| code.info(node).levels > 0 && scope.scalar(node).is_err();
 
-    match *scope.code.node(id) {
-        Node::Call(Function::Lookup, ref arguments) if let Ok(key) = scope.scalar(arguments[1]) => {
-            !matches!(key, Scalar::Text(text) if text.trim_start().is_empty())
+    match *code.node(id) {
+        Node::Call(_, ref arguments)
+            if let Some(table) = code.lookup_table(id)
+                && let Ok(key) = scope.scalar(arguments[1]) =>
+        {
+            let is_blank = matches!(key, Scalar::Text(text) if text.trim_start().is_empty());
+            table.is_complete && code.info(id).levels == 1 && !is_blank
         }
         Node::Conditional(condition, if_true, if_false) => match scope.boolean(condition) {
             Ok(holds) => is_unlisted(scope, if holds { if_true } else { if_false }),
@@ -41,7 +46,7 @@ fn is_unlisted(scope: &Scope<'_>, id: NodeId) -> bool {
         Node::Aggregate(_) => false,
         _ => {
             let mut failed = Vec::new();
-            scope.code.visit_parts(id, |part| failed.extend(fails(part).then_some(part)));
+            code.visit_parts(id, |part| failed.extend(fails(part).then_some(part)));
             !failed.is_empty() && failed.into_iter().all(|part| is_unlisted(scope, part))
         }
     }
