@@ -40,7 +40,7 @@ fn accept(node: &Server) {
 }
 
 #[test]
-fn cluster_wide_clock_jump_is_ignored_until_accepted() {
+fn cluster_wide_clock_jump_stops_decisions_until_accepted() {
     let mut cluster = Cluster::start(&faults::settings());
     cluster.nodes[0].volt_sql(SCHEMA);
     let tomorrow_us = insert(&cluster.nodes[0]) + DAY_US;
@@ -53,19 +53,28 @@ fn cluster_wide_clock_jump_is_ignored_until_accepted() {
     let leader = &cluster.nodes[leader_index];
     let second = &cluster.nodes[(leader_index + 1) % 3];
     let third = &cluster.nodes[(leader_index + 2) % 3];
-    assert!(insert(leader) < tomorrow_us && has_rows(leader, 2));
+
+    // The machines may have been paused, in which case node time is two days old.
+    for node in &cluster.nodes {
+        node.wait_for_log("downtime or pause");
+    }
+    assert_refuses(leader, "downtime or pause", 1);
 
     accept(second);
     let is_warned = || report(third).nodes[0].view.warnings.concat().contains("is ahead of this node's");
     wait::until_true(is_warned).expect("the difference is reported");
     assert!(http::get(third.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
-    assert!(insert(leader) < tomorrow_us, "one node does not move the cluster's time");
+
+    // One node does not move the cluster's time.
+    assert_refuses(leader, "downtime or pause", 1);
 
     accept(leader);
     wait_for_jump(third, 0);
     let leader_index = cluster.leader();
     let leader = &cluster.nodes[leader_index];
     wait::until_true(|| has_rows(leader, 0)).expect("expiry resumes");
+    wait::until_true(|| leader.http_sql("INSERT INTO events VALUES (1, NOW())").status == 200)
+        .expect("writes resume");
     assert!(insert(leader) > tomorrow_us);
 }
 

@@ -17,7 +17,7 @@ const DATA_AHEAD_MAX_US: i64 = 2_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TimeFault {
-    /// The node does not know how long it was down.
+    /// The node does not know how long it was down or paused.
     Unknown,
     /// The latest transaction is later than the node's clock.
     BehindData,

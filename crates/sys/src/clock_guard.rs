@@ -1,7 +1,7 @@
 //! Checks the system clock against the monotonic clock. *Node time* follows the system clock while the two
 //! agree. After a jump it continues at the monotonic rate until the jump is reverted or accepted, so a wrong
-//! time never reaches a transaction. The monotonic clock cannot bridge a reboot, after which the time can be
-//! *unknown*. This module reads no clock, which lets the simulator run it.
+//! time never reaches a transaction. The monotonic clock cannot bridge a reboot or the pause of a virtual
+//! machine, after which the time can be *unknown*. This module reads no clock, which lets the simulator run it.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,8 @@ const CORRECTION_MAX_US: i64 = 300 * SECOND_US;
 const SETTLE_US: i64 = 60 * SECOND_US;
 /// The part of a backward correction that one observation applies, which slows node time by about 5%.
 const SLEW_STEP_US: i64 = 25_000;
+/// A larger jump forward that lasts this long may be the end of a pause, rather than a glitch.
+const GLITCH_MAX_US: i64 = 10 * SECOND_US;
 /// A machine can boot with the time of its shutdown, and set its clock within this time afterward.
 const CLOCK_SYNC_MAX_US: i64 = 600 * SECOND_US;
 /// Longest time gap across a reboot that is accepted as downtime. The monotonic clock restarts at boot and
@@ -112,12 +114,14 @@ impl ClockGuard {
         if jump_us.abs_diff(self.jump_us) > TOLERANCE_US as u64 {
             self.jump_us = jump_us;
             self.jumped_at_us = now.monotonic_us;
-            self.may_be_downtime |= jump_us > CORRECTION_MAX_US && now.monotonic_us < self.synced_by_us;
         }
 
+        let lasted_us = now.monotonic_us.saturating_sub(self.jumped_at_us);
+        let may_be_glitch = lasted_us < GLITCH_MAX_US && now.monotonic_us >= self.synced_by_us;
+        self.may_be_downtime |= jump_us > CORRECTION_MAX_US && !may_be_glitch;
+
         let is_downtime = self.is_lower_bound && (0..=DOWNTIME_MAX_US).contains(&jump_us);
-        let has_settled = now.monotonic_us.saturating_sub(self.jumped_at_us) >= SETTLE_US;
-        let is_correction = has_settled && jump_us.saturating_abs() <= CORRECTION_MAX_US;
+        let is_correction = lasted_us >= SETTLE_US && jump_us.saturating_abs() <= CORRECTION_MAX_US;
         if is_correction && jump_us < 0 && !self.is_time_unknown() {
             // Stepping back would put node time behind the data, which stops all decisions.
             self.offset_us -= SLEW_STEP_US;
@@ -157,7 +161,18 @@ mod tests {
 
             let expected = if jump == 30 { (260 + jump, 0) } else { (260, jump) };
             assert_eq!(observe(&mut guard, at(260, 260 + jump)), expected);
-            assert!(!guard.is_time_unknown());
+            assert_eq!(guard.is_time_unknown(), jump >= 3600);
+        }
+    }
+
+    #[test]
+    fn lasting_jump_forward_makes_the_time_unknown_until_it_is_reverted() {
+        let mut guard = ClockGuard::trusting(at(0, 0));
+        for (monotonic, jump, is_unknown) in
+            [(100, DAY, false), (109, DAY, false), (110, DAY, true), (111, 2 * DAY, true), (112, 0, false)]
+        {
+            assert_eq!(observe(&mut guard, at(monotonic, monotonic + jump)), (monotonic, jump));
+            assert_eq!(guard.is_time_unknown(), is_unknown, "after {monotonic} s");
         }
     }
 
@@ -181,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_that_is_set_soon_after_a_reboot_makes_the_time_unknown() {
+    fn clock_that_is_set_soon_after_a_reboot_makes_the_time_unknown_at_once() {
         let previous = Some(ClockGuard::trusting(at(500, 0)));
         for (previous, set_at, is_unknown) in
             [(previous, 40, true), (previous, 900, false), (None, 40, false)]
@@ -191,8 +206,10 @@ mod tests {
             assert!(!guard.is_time_unknown());
 
             assert_eq!(observe(&mut guard, at(set_at, set_at + DAY)), (set_at, DAY));
-            assert_eq!(observe(&mut guard, at(5000, 5000 + DAY)), (5000, DAY));
             assert_eq!(guard.is_time_unknown(), is_unknown);
+
+            assert_eq!(observe(&mut guard, at(5000, 5000 + DAY)), (5000, DAY));
+            assert!(guard.is_time_unknown());
         }
     }
 
