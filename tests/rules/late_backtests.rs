@@ -273,4 +273,33 @@ fn delayed_rules_and_tags_follow_the_arrival_or_the_backlog() {
     let header = "at,tollgate_backlog_time,tollgate_time,tollgate_event";
     let directory = workspace("", delayed, header, &Vec::from_iter(rows.iter().map(String::as_str)));
     assert_eq!(seen(directory.path(), ""), [0, 0, 1, 0]);
+
+    // Another caller's event in between does not fire the timer early.
+    let rows =
+        ["@10:00:00,@12:00:00,@20:00:00,e", "@20:00:01,,@20:00:01,e", "@10:20:00,@12:05:00,@20:00:02,e"];
+    let directory = workspace("", delayed, header, &rows);
+    assert_eq!(seen(directory.path(), ""), [0, 0, 0]);
+}
+
+#[test]
+fn delayed_rule_of_a_late_event_sees_the_labels_of_its_own_time() {
+    let delayed = "features = { seen = 'holder.watched ? 1 : 0' }
+        tags = { watched = { of = 'holder', lasts = '1h' } }
+        [[rule]]
+        name = 'watch'
+        after = '10m'
+        when = 'id == 1 && holder.pays.exists(p, p.label == \"fraud\")'
+        tag = ['watched']";
+
+    // The rule runs at 12:10, as of 10:10.
+    for (known, expected) in [("@10:05:00", 1), ("@11:00:00", 0)] {
+        let labeled = format!("@09:00:00,,fraud,{known}");
+        let rows = [&labeled, "@10:00:00,@12:00:00,,", "@12:30:00,,,"];
+        let directory = workspace(", label = 'label'", delayed, "at,received,label,known", &rows);
+        let schema = SCHEMA.replace("VARCHAR(8)", "VARCHAR(8), label VARCHAR(8)");
+        fs::write(directory.path().join("shop/schema.sql"), schema).unwrap();
+
+        let options = "--arrival-time received --label-column label --label-time known";
+        assert_eq!(seen(directory.path(), options), [0, 0, expected], "{known}");
+    }
 }

@@ -71,9 +71,10 @@ impl FileOrigin<'_> {
             return program.observe_selected(into, self.queries, event, at_us, &windows.inputs(store, event));
         }
 
-        let stores = Stores::without_transaction(store, &[], self.now_us);
-        let mut inputs = StoreInputs::new(&policy.sources, stores, event);
-        inputs.hide_later_labels(self.labels);
+        let mut stores = Stores::without_transaction(store, &[], self.now_us);
+        stores.labels = Some(self.labels);
+
+        let inputs = StoreInputs::new(&policy.sources, stores, event);
         program.observe_selected(into, self.queries, event, at_us, &inputs);
     }
 }
@@ -272,9 +273,9 @@ impl Sandbox {
 
                 let mut stores = Stores::without_transaction(&self.store, &[], now_us);
                 stores.as_of_us = decision.extras.backlog_us.unwrap_or(now_us);
+                stores.labels = Some(labels);
 
-                let mut inputs = StoreInputs::new(sources, stores, event);
-                inputs.hide_later_labels(labels);
+                let inputs = StoreInputs::new(sources, stores, event);
                 let mut is_suppressed = suppression::mute_filter(&policy.event, sources, stores, event);
                 let is_muted = move |rule: &Rule| match demoted {
                     Some(demoted) => demoted.contains(&&*rule.name) || is_suppressed(rule),

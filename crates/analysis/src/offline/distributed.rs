@@ -210,6 +210,11 @@ impl<'p> Job<'p> {
         Ok(OfflineRun { log: log.sort(), policies, catalog, period: self.period.clone(), summary, share })
     }
 
+    /// Returns the number of buckets into which the survey allows a stage to be divided.
+    fn stage_buckets(&self) -> u32 {
+        if self.survey.summary.has_overdue_changes { 1 } else { self.buckets }
+    }
+
     fn run_without_events(&self) -> Result<OfflineRun<'p>, Abort> {
         self.run(Share::All, &mut || Ok(None), &mut InputReport::default())
     }
@@ -303,9 +308,18 @@ impl<'p> Job<'p> {
             warnings.push(format!("rejected rows, which are omitted: {rejected}"));
         }
 
+        let buckets = self.stage_buckets();
+        if buckets < self.buckets {
+            warnings.push(
+                "one task evaluates all events, because the input has the backlog of an import, in which delayed \
+                 rules, expiry or labels depend on the events of all customers"
+                    .to_owned(),
+            );
+        }
+
         let stages = self.plan.stages.iter().zip(samples);
         let slices = stages
-            .map(|(stage, sample)| Slices::new(stage, self.survey.summary.skew, self.buckets, sample))
+            .map(|(stage, sample)| Slices::new(stage, self.survey.summary.skew, buckets, sample))
             .collect();
         Ok(Survey { warnings, slices, ..self.survey })
     }
@@ -314,7 +328,7 @@ impl<'p> Job<'p> {
     pub fn route(&self, source: BlockSource<'_>, sink: BlockSink<'_>) -> Result<(), Abort> {
         let Survey { summary, slices, .. } = &self.survey;
         let codec = self.log().codec;
-        let mut blocks = Blocks::new(self.buckets, sink);
+        let mut blocks = Blocks::new(self.stage_buckets(), sink);
         read_blocks(source, |_, block| {
             events_in(block)
                 .map(|(position, bytes)| Entry::read(position, bytes))
@@ -332,7 +346,7 @@ impl<'p> Job<'p> {
         let queries = &self.plan.stages[stage].queries;
         let share = Share::Observe { queries, keeps_actions: !self.plan.recorded.is_empty() };
         let run = self.run(share, source, &mut InputReport::default())?;
-        let mut blocks = Blocks::new(self.buckets, sink);
+        let mut blocks = Blocks::new(self.stage_buckets(), sink);
         let mut bytes = Vec::new();
 
         run.replay(Needs::Observations, &mut Unwatched, &mut |_, _| {}, &mut |event| {

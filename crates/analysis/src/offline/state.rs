@@ -11,12 +11,13 @@ use crate::{MemoryScratch, histories_read, mapping::is_read, replay::Sandbox, sc
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, binary_heap::PeekMut},
+    iter::{self, Peekable},
     rc::Rc,
 };
 use tollgate_procedures::{abort::Abort, builtin::tables::TollgateLedgers, transaction::Outcome};
 use tollgate_rules::{
     Policy,
-    runtime::{decide, labels, ledgers, lists, stored_decision::LabelRecord},
+    runtime::{backlog::BACKLOG_AGE_US, decide, labels, ledgers, lists, stored_decision::LabelRecord},
 };
 use tollgate_schema::{catalog::TableKind, row::Slot, timestamp::MICROS_PER_DAY, value::Value};
 use tollgate_storage::dynamic;
@@ -63,6 +64,8 @@ pub(super) struct State<'r> {
     tasks: BinaryHeap<Reverse<Task>>,
     /// The tasks that were overdue when their event arrived in a backlog. They wait for its as-of time.
     backlog_tasks: BinaryHeap<Reverse<Task>>,
+    /// The index, arrival time and as-of time of each backlog event that is yet to come.
+    backlog: Peekable<Box<dyn Iterator<Item = (u64, i64, i64)> + 'r>>,
     /// The lifetime of each policy's rows.
     lifetimes: Vec<Lifetime>,
 }
@@ -82,12 +85,20 @@ impl<'r> State<'r> {
                 retention_us: retention_us(run, policy),
             }
         });
+        let events = (0..).zip(run.log.iter()).filter_map(|(index, (position, bytes))| {
+            let entry = Entry::read(position, &bytes);
+            (entry.backlog_us != NEVER_US).then(|| (index, entry.arrival_us(), entry.now_us()))
+        });
+        let backlog: Box<dyn Iterator<Item = _>> =
+            if run.summary.has_overdue_changes { Box::new(events) } else { Box::new(iter::empty()) };
+
         Ok(State {
             run,
             sandbox,
             labels: RecentLabels::new(),
             tasks: BinaryHeap::new(),
             backlog_tasks: BinaryHeap::new(),
+            backlog: backlog.peekable(),
             lifetimes: lifetimes.collect(),
         })
     }
@@ -145,7 +156,8 @@ impl<'r> State<'r> {
 
     /// Runs the tasks that are due before the event at `index`.
     pub(super) fn advance(&mut self, index: u64, entry: &Entry<'_>) -> Result<(), Abort> {
-        while let Some(task) = pop_due(&mut self.backlog_tasks, entry.now_us())
+        let backlog_us = self.backlog_clock_us(index, entry);
+        while let Some(task) = pop_due(&mut self.backlog_tasks, backlog_us)
             .or_else(|| pop_due(&mut self.tasks, entry.arrival_us()))
         {
             self.apply(task)?;
@@ -163,6 +175,17 @@ impl<'r> State<'r> {
             self.sandbox.commit();
         }
         Ok(())
+    }
+
+    /// Returns the time that the backlog had reached when the event at `index` arrived. While an import is
+    /// catching up, the events of other callers do not move that time.
+    fn backlog_clock_us(&mut self, index: u64, entry: &Entry<'_>) -> i64 {
+        while self.backlog.next_if(|(earlier, ..)| *earlier < index).is_some() {}
+
+        match self.backlog.peek() {
+            Some(&(_, arrival_us, as_of_us)) if arrival_us - entry.arrival_us() < BACKLOG_AGE_US => as_of_us,
+            _ => entry.now_us(),
+        }
     }
 
     fn apply(&mut self, Task { due_us, index, change, event, .. }: Task) -> Result<(), Abort> {
@@ -215,7 +238,10 @@ impl<'r> State<'r> {
                 values.push(Value::Varchar(action));
 
                 let at_us = entry.at_us.saturating_add(policy.follow_ups[number].delay_us);
-                decide::evaluate_in_background(rules, partitions, decided.id, values, at_us, outcome)?;
+                let labels = Some(&self.labels as _);
+                decide::evaluate_in_background(
+                    rules, partitions, decided.id, values, at_us, outcome, labels,
+                )?;
                 Ok(())
             }
             Change::Removal => {

@@ -20,6 +20,9 @@ pub(super) struct Summary {
     /// The time of the last event, arrival or label.
     pub(super) latest_us: Option<i64>,
     pub(super) skew: Skew,
+    /// Whether an event of a backlog is followed by a change that was already due when it arrived. When that
+    /// change applies depends on the events of all customers.
+    pub(super) has_overdue_changes: bool,
     /// The number of events before the end of the period.
     pub(super) replayed: u64,
     /// The number of events in the period.
@@ -81,6 +84,17 @@ fn ordered_keys(policy: &Policy) -> BTreeSet<usize> {
     keys.collect()
 }
 
+/// Returns whether a delayed rule, an expiry or a revocation of rewards was due before an event arrived.
+fn is_overdue(policy: &Policy, entry: &Entry<'_>) -> bool {
+    let arrival_us = entry.arrival_us();
+    let delayed = policy.follow_ups.iter().filter(|follow_up| follow_up.rules.logic.has_side_effects());
+    let gives_rewards = policy.with_follow_ups().any(|rules| rules.logic.gives_rewards());
+
+    delayed.map(|follow_up| follow_up.delay_us).any(|delay_us| delay_us <= arrival_us - entry.now_us())
+        || policy.event.ttl_from_event_us().is_some_and(|ttl_us| ttl_us <= arrival_us - entry.at_us)
+        || gives_rewards && entry.known_us <= arrival_us && policy.event.is_fraud(entry.label)
+}
+
 impl Summary {
     pub(super) fn new(log: &SortedLog<'_>, period: &Period) -> Summary {
         let policies = &log.codec.policies;
@@ -115,6 +129,7 @@ impl Summary {
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.latest_us = self.latest_us.max(Some(at_us.max(entry.arrival_us()))).max(known_us);
         self.skew.include(Skew { behind_us: entry.arrival_us() - at_us, ahead_us: at_us - entry.now_us() });
+        self.has_overdue_changes |= entry.backlog_us != NEVER_US && is_overdue(policy, entry);
 
         self.replayed += u64::from(at_us < period.end);
         if entry.is_refusal {
@@ -148,6 +163,7 @@ impl Summary {
     pub(super) fn merge(&mut self, other: &Summary) {
         let times_us = self.times_us.into_iter().chain(other.times_us);
         self.times_us = times_us.reduce(|left, right| (left.0.min(right.0), left.1.max(right.1)));
+        self.has_overdue_changes |= other.has_overdue_changes;
         self.latest_us = self.latest_us.max(other.latest_us);
         self.skew.include(other.skew);
         self.retries += other.retries;

@@ -9,7 +9,9 @@ use super::{
     control_group, decision_ids,
     evaluation::{self, Hits},
     inputs::{StoreInputs, Stores},
-    journal, late_events,
+    journal,
+    label_times::LabelLogs,
+    late_events,
     output_rows::{self, OtherColumns},
     retries::{self, Precedent},
     side_effects,
@@ -332,6 +334,7 @@ pub(super) fn assess<'p>(
 
 /// Evaluates a timer or scheduled run, applies its side effects, and returns whether they changed anything. A
 /// match raises an alert, except in a scheduled run that changed nothing. So does an exceeded scan limit.
+/// See [`Stores::labels`] for `labels`.
 pub fn evaluate_in_background(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
@@ -339,6 +342,7 @@ pub fn evaluate_in_background(
     values: Vec<Value>,
     at_us: i64,
     outcome: Outcome,
+    labels: Option<&dyn LabelLogs>,
 ) -> Result<bool, Abort> {
     // One transaction evaluates many timers or entities, and each must see the writes of the earlier ones.
     partitions.deliver_copies()?;
@@ -348,7 +352,8 @@ pub fn evaluate_in_background(
     let event = Event { values, at_us, id: None };
     let mut hits = Hits::default();
     let mut buffers = Buffers::default();
-    let mut decision = assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut buffers)?;
+    let stores = Stores { labels, ..partitions.stores_for(home, &held) };
+    let mut decision = assess(policy, stores, event, &mut hits, &mut buffers)?;
     drop(held);
 
     // No caller sees the reason, and the decision is not stored.

@@ -36,6 +36,8 @@ pub struct Stores<'a> {
     pub now_us: i64,
     /// The time by which list and ledger entries expire. See [`super::backlog`].
     pub as_of_us: i64,
+    /// The times of the labels, unless the stored decisions have them.
+    pub labels: Option<&'a dyn LabelLogs>,
     /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
     pub(crate) checkpoint: Checkpoint<'a>,
     /// See [`RuleInputs::window_limit`].
@@ -51,6 +53,7 @@ impl<'a> Stores<'a> {
             all: &[],
             now_us: tx.now_us(),
             as_of_us: tx.now_us(),
+            labels: None,
             checkpoint: tx.checkpoint(),
             window_limit: WINDOW_LIMIT,
         }
@@ -63,6 +66,7 @@ impl<'a> Stores<'a> {
             all,
             now_us,
             as_of_us: now_us,
+            labels: None,
             checkpoint: Checkpoint::NEVER,
             window_limit: usize::MAX,
         }
@@ -89,7 +93,7 @@ pub struct StoreInputs<'a> {
 impl<'a> StoreInputs<'a> {
     #[inline]
     pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
-        let Stores { home, all, now_us, as_of_us, checkpoint, window_limit } = stores;
+        let Stores { home, all, now_us, as_of_us, labels, checkpoint, window_limit } = stores;
         let mut inputs = StoreInputs {
             sources,
             home,
@@ -103,14 +107,14 @@ impl<'a> StoreInputs<'a> {
             is_truncated: Cell::new(false),
         };
         if !sources.labeled.is_empty() {
-            inputs.hide_later_labels(&StoredLogs { tables: &sources.system_tables, home });
+            inputs.hide_later_labels(labels.unwrap_or(&StoredLogs { tables: &sources.system_tables, home }));
         }
 
         inputs
     }
 
     /// Hides the labels that, according to `logs`, became known after the event's time.
-    pub fn hide_later_labels(&mut self, logs: &dyn LabelLogs) {
+    fn hide_later_labels(&mut self, logs: &dyn LabelLogs) {
         for history in &self.sources.labeled {
             let Value::Timestamp(event_us) = self.event[history.time] else { continue };
             let at_us = event_us.saturating_add(history.delay_us);

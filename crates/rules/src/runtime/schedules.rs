@@ -150,8 +150,9 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
         }
 
         // The run must not wait for a corrupt block, so that is not reported as a temporary error.
-        let evaluate =
-            || decide::evaluate_in_background(policy, &mut partitions, id, values, now_us, Outcome::Accept);
+        let evaluate = || {
+            decide::evaluate_in_background(policy, &mut partitions, id, values, now_us, Outcome::Accept, None)
+        };
         if DiskError::catch(evaluate).map_err(|error| Abort::user(error.to_string()))?? {
             changed += 1;
         }

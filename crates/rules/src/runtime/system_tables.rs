@@ -255,6 +255,7 @@ impl<'a, 's> Partitions<'a, 's> {
             all: if self.ring.is_some() { all } else { &[] },
             now_us: self.now_us,
             as_of_us: self.as_of_us(),
+            labels: None,
             checkpoint: self.checkpoint,
             window_limit: tollgate_cel::WINDOW_LIMIT,
         }

@@ -450,7 +450,7 @@ fn fire_one(
             let on_time_us = decision.extras.backlog_us.map_or(due_us, |as_of_us| as_of_us + delay_us);
             partitions.backlog_us = backlog_time(on_time_us, now_us);
             partitions.with_savepoint(|partitions| {
-                decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
+                decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome, None)
             })
         }
     };
