@@ -116,7 +116,7 @@ fn retry_does_not_run_again_after_a_parameter_changes_its_type_or_position() {
 }
 
 #[test]
-fn retry_is_recognized_after_a_deployment_adds_a_field() {
+fn retry_is_recognized_after_a_deployment_adds_a_field_or_renames_the_policy() {
     const POLICY: &str = "policy = 'pay'
         event = { table = 'pays', time = 'at' }
         entities = { payer = 'who' }
@@ -125,14 +125,14 @@ fn retry_is_recognized_after_a_deployment_adds_a_field() {
         rule = [{ name = 'again', when = 'payer.pays.size() > 0', action = 'REJECT' }]";
 
     let server = Server::start();
-    let deploy = |columns: &str| {
+    let deploy = |name: &str, columns: &str| {
         let schema = format!(
             "CREATE TABLE pays (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, cents BIGINT{columns});
              PARTITION TABLE pays ON COLUMN who;
              CREATE INDEX pays_by_payer ON pays (who, at);"
         );
-        server
-            .post_ok("/api/v1/packs/shop", &json!({ "files": { "schema.sql": schema, "pay.toml": POLICY } }));
+        let files = json!({ "schema.sql": schema, "pay.toml": POLICY.replace("'pay'", name) });
+        server.post_ok("/api/v1/packs/shop", &json!({ "files": files, "allow_breaking_changes": true }));
     };
     let pay = |body: Json| {
         let headers = "Content-Type: application/json\r\nIdempotency-Key: once";
@@ -140,13 +140,15 @@ fn retry_is_recognized_after_a_deployment_adds_a_field() {
         (reply.status, reply.json()["action"].take())
     };
 
-    deploy("");
+    deploy("'pay'", "");
     assert_eq!(pay(json!({ "who": 1, "cents": 5 })), (200, json!("APPROVE")));
 
-    deploy(", note VARCHAR(9), tip BIGINT DEFAULT 0");
-    assert_eq!(pay(json!({ "who": 1, "cents": 5 })), (200, json!("APPROVE")));
-    assert_eq!(pay(json!({ "who": 1, "cents": 5, "note": "x" })).0, 422);
-    assert_eq!(pay(json!({ "who": 1 })).0, 422);
+    for name in ["'pay'", "'renamed'"] {
+        deploy(name, ", note VARCHAR(9), tip BIGINT DEFAULT 0");
+        assert_eq!(pay(json!({ "who": 1, "cents": 5 })), (200, json!("APPROVE")), "{name}");
+        assert_eq!(pay(json!({ "who": 1, "cents": 5, "note": "x" })).0, 422, "{name}");
+        assert_eq!(pay(json!({ "who": 1 })).0, 422, "{name}");
+    }
 }
 
 #[test]

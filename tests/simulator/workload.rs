@@ -3,7 +3,7 @@
 
 use crate::payments::Keys;
 use std::sync::Arc;
-use tollgate_engine::call::{Batch, Call, PayloadKind, ReplySink, Target};
+use tollgate_engine::call::{Batch, Call, KeyScope, PayloadKind, ReplySink, Target};
 use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, Tx};
 use tollgate_registry::Registry;
 use tollgate_schema::{
@@ -241,7 +241,7 @@ pub(super) fn batch(
     let mut idempotency_key = None;
     if operation.is_keyed(number) {
         bytes.extend_from_slice(&number.to_be_bytes());
-        idempotency_key = Some(parameters.end..bytes.len() as u32);
+        idempotency_key = Some((parameters.end..bytes.len() as u32, KeyScope::Procedure));
     }
 
     let call = Call {

@@ -25,7 +25,10 @@ use tollgate_casework::{
     reviews::{ReviewWork, ReviewsList},
 };
 use tollgate_node::{
-    calls::{single::SingleCall, system},
+    calls::{
+        single::{KeyScope, SingleCall},
+        system,
+    },
     security::Caller,
 };
 use tollgate_procedures::system_call::{Message, SystemCall};
@@ -270,7 +273,8 @@ async fn give_once(context: &HttpContext, call: &LedgerAddPoints, key: &str) -> 
 
     let router = &context.router;
     let procedure = router.admit_id(router.system_procedure(LedgerAddPoints::NAME))?;
-    let call = SingleCall { procedure, parameters, destination: None, identity: Some(identity.as_bytes()) };
+    let identity = Some((identity.as_bytes(), KeyScope::Procedure));
+    let call = SingleCall { procedure, parameters, destination: None, identity };
 
     match call.submit_prepared(router, &context.latency).await?.reply().await.map_err(ApiError::from) {
         // This route reports a reused key as a conflict.

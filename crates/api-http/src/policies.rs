@@ -19,7 +19,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_node::{
-    calls::{router::AdmissionError, single::SingleCall},
+    calls::{
+        router::AdmissionError,
+        single::{KeyScope, SingleCall},
+    },
     security::Caller,
 };
 use tollgate_registry::registry::ProcedureId;
@@ -216,6 +219,7 @@ async fn evaluate(
 ) -> Result<Option<Reply>> {
     let parameters = encode_event(context, policy, body, warning)?;
     let procedure = context.router.admit_id(procedure)?;
+    let identity = identity.map(|key| (key, KeyScope::Endpoint));
     let call = SingleCall { procedure, parameters, destination: None, identity };
     let max_wait =
         deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));

@@ -19,7 +19,10 @@ use axum::{
 };
 use serde::Deserialize;
 use tollgate_config::limits;
-use tollgate_node::{calls::single::SingleCall, security::Caller};
+use tollgate_node::{
+    calls::single::{KeyScope, SingleCall},
+    security::Caller,
+};
 use utoipa::IntoParams;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -65,7 +68,7 @@ async fn call_procedure(
     let procedure = context.router.admit(&name)?;
     caller.check_call(&context.router.registry(), procedure)?;
 
-    let identity = identity(&headers)?;
+    let identity = identity(&headers)?.map(|key| (key, KeyScope::Procedure));
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
     RawParameters::from_body(&body)?

@@ -3,7 +3,7 @@
 //! A front end submits the calls from one socket read as a [`Batch`]. The executor returns their replies
 //! through a [`ReplySink`], with one message per connection and flush.
 
-use crate::{failure::FailedCall, forwarding::Forwarded};
+use crate::{failure::FailedCall, forwarding::Forwarded, idempotency::KeyHash};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
 use tollgate_procedures::{Kind, Procedure, interrupt::ReservationError};
@@ -30,6 +30,16 @@ pub enum PayloadKind {
     Ingest,
 }
 
+/// What the caller has addressed, within which its idempotency key is unique. A repeated request therefore has
+/// the same scope, whatever a deployment has put behind that address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyScope {
+    /// The name of the procedure.
+    Procedure,
+    /// The HTTP path of the procedure's policy.
+    Endpoint,
+}
+
 /// A stored procedure call. Its variable-length data is stored in its [`Batch`].
 #[derive(Clone, Debug)]
 pub struct Call {
@@ -40,12 +50,20 @@ pub struct Call {
     pub payload_kind: PayloadKind,
     /// The range of [`Batch::bytes`] that holds the encoded parameter set or ingest batch.
     pub parameters: Range<u32>,
-    /// The range of [`Batch::bytes`] that holds the idempotency key. A retry with the same key gets the
-    /// stored reply.
-    pub idempotency_key: Option<Range<u32>>,
+    /// The range of [`Batch::bytes`] that holds the idempotency key, and its scope. A retry with the same key
+    /// gets the stored reply.
+    pub idempotency_key: Option<(Range<u32>, KeyScope)>,
 }
 
 impl Call {
+    /// Returns the plain hash of the call's idempotency key, which is `key`.
+    pub(crate) fn key_hash(&self, registered: &RegisteredProcedure, key: &[u8]) -> KeyHash {
+        let is_at_endpoint = matches!(self.idempotency_key, Some((_, KeyScope::Endpoint)));
+        let at_endpoint = is_at_endpoint.then(|| KeyHash::at_endpoint(registered, key)).flatten();
+        let procedure = &registered.procedure;
+        at_endpoint.unwrap_or_else(|| KeyHash::plain(&procedure.name, key, self.destination(procedure)))
+    }
+
     /// Returns the partition that the caller chose, if `procedure` is directed.
     pub(crate) fn destination(&self, procedure: &Procedure) -> Option<PartitionId> {
         match self.target {
@@ -84,7 +102,7 @@ impl Batch {
     /// Returns a call's idempotency key, if it has one.
     #[inline]
     pub fn idempotency_key(&self, call: &Call) -> Option<&[u8]> {
-        let range = call.idempotency_key.as_ref()?;
+        let (range, _) = call.idempotency_key.as_ref()?;
         Some(&self.bytes[range.start as usize..range.end as usize])
     }
 

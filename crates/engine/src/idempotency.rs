@@ -1,8 +1,9 @@
 //! Idempotency keys: a call with a key runs once, and a retry gets the stored reply or decline.
 //!
 //! The call's own transaction stores the reply, so it commits atomically with the call's effects. The row is
-//! identified by a hash of the procedure name and the key, which also selects its partition. No schema change
-//! can therefore separate a retry from its reply. Rows move to disk, and leave only when they expire.
+//! identified by a hash of the key and its [scope](crate::call::KeyScope), which also selects its partition.
+//! No schema change can therefore separate a retry from its reply. Rows move to disk, and leave only when
+//! they expire.
 //!
 //! A key can contain a card number, and those are easy to enumerate. If the database has a data key, the hash
 //! therefore depends on it. Rows from before that key existed are in a table of their own, so that calls stop
@@ -16,6 +17,7 @@ pub(crate) use decline::is_decline;
 use crate::{call::PartitionId, failure::Failure};
 use ring::digest::{Context, SHA256};
 use tollgate_procedures::builtin::{self, SESSIONS, replies, tables::TollgateRepliesRef};
+use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_rules::formats::tokens::TokenKey;
 use tollgate_schema::{
     catalog::TableId,
@@ -101,7 +103,7 @@ impl StoredReply {
     }
 }
 
-/// The hash of a procedure name and an idempotency key. Only its first half is stored. The second half salts
+/// The hash of an idempotency key and its scope. Only its first half is stored. The second half salts
 /// everything else in the row, which therefore reveals nothing to someone who cannot compute the hash.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyHash {
@@ -118,6 +120,14 @@ impl KeyHash {
         // Calls ignore the case of the name, and a replacement of the procedure can change it.
         let name = procedure.to_ascii_lowercase();
         KeyHash { bytes: sha256(&[name.as_bytes(), &[0], key, partition.as_bytes()]), table: replies::PLAIN }
+    }
+
+    /// Like [`KeyHash::plain`], for a request to the HTTP path of a policy. Returns `None` if there is no path.
+    pub(crate) fn at_endpoint(registered: &RegisteredProcedure, key: &[u8]) -> Option<KeyHash> {
+        let path = &registered.policy.as_ref()?.trigger.http.as_ref()?.path;
+        debug_assert!(path.starts_with('/'), "a path could be mistaken for the name of a procedure");
+
+        Some(KeyHash { bytes: sha256(&[path.as_bytes(), &[0], key]), table: replies::PLAIN })
     }
 
     /// Converts a plain hash to the one under which new rows are stored.

@@ -29,7 +29,7 @@ pub mod read_ahead;
 pub mod replies;
 pub mod round;
 pub mod running;
-mod shares;
+pub mod shares;
 pub mod submission;
 
 #[cfg(test)]

@@ -26,8 +26,17 @@ fn key_values(batch: &ProducerBatch, sequence: i32) -> [Value; 4] {
     ]
 }
 
+/// Returns the encoded key of a producer's state, with which the keys of its shares start.
+pub fn producer_key(topic: i64, part: i32, producer: i64) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    key::push_integer(topic, Type::BigInt, &mut encoded);
+    key::push_integer(part.into(), Type::Integer, &mut encoded);
+    key::push_integer(producer, Type::BigInt, &mut encoded);
+    encoded
+}
+
 /// Stores the offsets, within `batch`, of the records that this partition has applied.
-pub(crate) fn record(
+pub fn record(
     store: &mut Store,
     batch: &ProducerBatch,
     offsets: &[i64],
@@ -50,11 +59,8 @@ pub(crate) fn forget(store: &mut Store, batch: &ProducerBatch, sequence: i32) ->
 }
 
 /// Returns the offsets that [`record`] has stored for a batch.
-pub(crate) fn offsets(store: &Store, batch: &ProducerBatch) -> Option<Vec<i64>> {
-    let mut encoded = Vec::new();
-    key::push_integer(batch.topic, Type::BigInt, &mut encoded);
-    key::push_integer(batch.part.into(), Type::Integer, &mut encoded);
-    key::push_integer(batch.producer, Type::BigInt, &mut encoded);
+pub fn offsets(store: &Store, batch: &ProducerBatch) -> Option<Vec<i64>> {
+    let mut encoded = producer_key(batch.topic, batch.part, batch.producer);
     key::push_integer(batch.sequence.into(), Type::Integer, &mut encoded);
 
     let table = table(store)?;

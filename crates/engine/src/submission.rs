@@ -59,9 +59,7 @@ impl Submission {
                     if call.idempotency_key.is_some()
                         && let Some(key) = batch.effective_key(call, registered()) =>
                 {
-                    let procedure = &registered().procedure;
-                    let hash = KeyHash::plain(&procedure.name, key, call.destination(procedure))
-                        .protect(registry.token_key());
+                    let hash = call.key_hash(registered(), key).protect(registry.token_key());
                     idempotent_keys(registered(), ring, call, batch.parameters(call), &hash)
                 }
                 (PayloadKind::Parameters, Target::Partition(_)) if !is_tiered => None,

@@ -215,7 +215,8 @@ fn record(call: IngestCall<'_>) -> IngestRecord<'_> {
 fn with_key(mut batch: Batch, key: &str) -> Batch {
     let start = batch.bytes.len() as u32;
     batch.bytes = [&batch.bytes[..], key.as_bytes()].concat().into();
-    batch.calls[0].idempotency_key = Some(start..batch.bytes.len() as u32);
+    batch.calls[0].idempotency_key =
+        Some((start..batch.bytes.len() as u32, crate::call::KeyScope::Procedure));
     batch
 }
 

@@ -11,8 +11,13 @@ use tokio::{
 use tollgate_engine::idempotency::task_key;
 use tollgate_node::{
     calls::{
-        CallError, change_control::ChangeControl, latency::Latency, router::CallRouter,
-        schema_change::SchemaChanges, single::SingleCall, system,
+        CallError,
+        change_control::ChangeControl,
+        latency::Latency,
+        router::CallRouter,
+        schema_change::SchemaChanges,
+        single::{KeyScope, SingleCall},
+        system,
     },
     runtime::replication::Replication,
     security::Security,
@@ -260,7 +265,7 @@ impl Runner {
         writer.finish();
 
         let identity = task_key(&self.task.name, due_us);
-        let identity = self.is_persistent().then_some(identity.as_bytes());
+        let identity = self.is_persistent().then_some((identity.as_bytes(), KeyScope::Procedure));
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = SingleCall { procedure, parameters, destination, identity };
         call.submit(&self.scheduler.router, &self.latency).await?.reply().await.map(drop)

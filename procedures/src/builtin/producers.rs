@@ -58,11 +58,11 @@ pub const EMPTY_SHARE: i64 = -2;
 /// An accepted batch. It is encoded in 20 little-endian bytes: 8 for the sequence numbers, 4 for the
 /// routing hash and 8 for the offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct AcceptedBatch {
-    first: i32,
-    last: i32,
-    routing: u32,
-    base_offset: i64,
+pub struct AcceptedBatch {
+    pub first: i32,
+    pub last: i32,
+    pub routing: u32,
+    pub base_offset: i64,
 }
 
 /// The number of batches recorded per producer, which is Kafka's limit on in-flight requests.
@@ -146,21 +146,13 @@ fn write(
     batches: &[AcceptedBatch],
     delegated_at: Option<i64>,
 ) -> Result<(), WriteError> {
-    let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
-    for batch in batches {
-        bytes.extend_from_slice(&batch.first.to_le_bytes());
-        bytes.extend_from_slice(&batch.last.to_le_bytes());
-        bytes.extend_from_slice(&batch.routing.to_le_bytes());
-        bytes.extend_from_slice(&batch.base_offset.to_le_bytes());
-    }
-
     let row = TollgateProducers {
         topic: *topic,
         part: *part,
         producer: *producer,
         epoch,
         at: tx.now_us(),
-        batches: &bytes,
+        batches: &encode_batches(batches),
         delegated_at,
     };
     tx.tollgate_producers().upsert(row)?;
@@ -209,7 +201,21 @@ pub fn set_delegated_at(
     tx.tollgate_producers().update(topic, part, producer, |row| row.set_delegated_at(delegated_at)).map(drop)
 }
 
-fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
+/// Returns the value of the column `BATCHES`.
+pub fn encode_batches(batches: &[AcceptedBatch]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
+    for batch in batches {
+        bytes.extend_from_slice(&batch.first.to_le_bytes());
+        bytes.extend_from_slice(&batch.last.to_le_bytes());
+        bytes.extend_from_slice(&batch.routing.to_le_bytes());
+        bytes.extend_from_slice(&batch.base_offset.to_le_bytes());
+    }
+
+    bytes
+}
+
+/// Reverses [`encode_batches`].
+pub fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
     let (batches, rest) = bytes.as_chunks::<ENCODED_BATCH_BYTES>();
     assert!(rest.is_empty(), "truncated producer state");
 

@@ -7,6 +7,7 @@
 
 mod decisions;
 mod homes;
+mod producers;
 mod split;
 mod streams;
 #[cfg(test)]
@@ -116,6 +117,7 @@ impl Repartition<'_> {
         mover.totals()?;
         mover.streams()?;
         mover.topics()?;
+        mover.producers()?;
 
         let warnings = mover.warnings.iter().map(|(what, count)| format!("{what}: {count}"));
         Ok((mover.targets, warnings.collect()))
@@ -233,7 +235,12 @@ impl Mover<'_> {
                 let values = [column_value(table, row, 0), Value::Null];
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))
             }),
-            _ if [decisions::TABLES, streams::TABLES, topics::TABLES].concat().contains(&name) => Ok(()),
+            _ if [decisions::TABLES, producers::TABLES, streams::TABLES, topics::TABLES]
+                .concat()
+                .contains(&name) =>
+            {
+                Ok(())
+            }
             _ => {
                 bail!("cannot redistribute the unknown system table {name}; use a newer version of tollgate")
             }

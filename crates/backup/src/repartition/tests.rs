@@ -2,8 +2,15 @@
 
 use super::*;
 use std::collections::BTreeSet;
+use tollgate_engine::shares;
 use tollgate_formats::topic_identity::{declared_id, number_of};
-use tollgate_procedures::builtin::{self, exports};
+use tollgate_procedures::{
+    Tx,
+    builtin::{
+        self, FIRST_TABLES, exports,
+        producers::{self, Admission::*, NO_OFFSET, ProducerBatch},
+    },
+};
 use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
 use tollgate_rules::{
     PolicyName,
@@ -143,6 +150,7 @@ fn every_system_table_has_a_placement() {
         let mut stores = empty("");
         let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
             Some(_) => Value::BigInt(0),
+            None if column.name == "BATCHES" => Value::Varbinary(vec![0; 20]),
             None if column.name == "ID" || column.name == "HASH" => Value::from("00".repeat(16).as_str()),
             None => Value::from("00"),
         };
@@ -168,13 +176,8 @@ fn every_system_table_has_a_placement() {
             ["TOLLGATE_CASES", "TOLLGATE_CASE_COUNTS", "TOLLGATE_COMMENTS"].contains(&&*table.name);
         let is_dropped = is_rebuilt
             || is_orphaned
-            || [
-                "TOLLGATE_PRODUCERS",
-                "TOLLGATE_PRODUCER_SHARES",
-                "TOLLGATE_EXPORTS",
-                "TOLLGATE_CONTROL_DRAWS",
-            ]
-            .contains(&&*table.name);
+            || ["TOLLGATE_PRODUCER_SHARES", "TOLLGATE_EXPORTS", "TOLLGATE_CONTROL_DRAWS"]
+                .contains(&&*table.name);
         assert_eq!(
             stores.iter().all(|store| rows(store, &table.name).is_empty()),
             is_dropped,
@@ -277,6 +280,46 @@ fn removed_topic_partitions_are_appended() {
     };
     assert_eq!(numbers("TOLLGATE_LOGS"), [[1, 12, 20]]);
     assert_eq!(numbers("TOLLGATE_BATCHES"), [[1, 15, 10], [1, 20, 15]]);
+}
+
+#[test]
+fn producers_keep_their_batches_and_the_records_that_were_applied() {
+    let batch = |number: i32| {
+        let sequence = (i32::MAX - 15).wrapping_add(10 * number) & i32::MAX;
+        ProducerBatch { topic: 7, part: 1, producer: 5, epoch: 0, sequence, count: 10, routing: 3 }
+    };
+
+    // Batch 1 is complete, two partitions have applied batch 2, and one of them also batch 3.
+    let mut stores = empty("");
+    for ((partition, store), last) in (0..).zip(&mut stores).zip([1, 2, 3, 1]) {
+        for number in 0..=last {
+            let base_offset = if partition == 1 { 10 * i64::from(number) } else { NO_OFFSET };
+            producers::record(&mut Tx::new(store, &FIRST_TABLES, 1, 0), &batch(number), base_offset).unwrap();
+            shares::record(store, &batch(number), &[partition], 1).unwrap();
+        }
+    }
+
+    for partitions in [2, 3, 9] {
+        let (mut moved, warnings) = convert(&stores, partitions, false).unwrap();
+        assert_eq!(warnings, [""; 0]);
+        assert_eq!(
+            [2, 3].map(|number| shares::offsets(&moved[1], &batch(number)).unwrap()),
+            [&[1, 2][..], &[2]]
+        );
+
+        for (partition, store) in moved.iter_mut().enumerate() {
+            let tx = Tx::new(store, &FIRST_TABLES, 2, 0);
+            let found = [1, 2, 3].map(|number| producers::admit(&tx, &batch(number)));
+            let expected = match partition {
+                1 => [(Repeated, 10), (Rerouted, 20), (Rerouted, NO_OFFSET)],
+                _ => [(Repeated, NO_OFFSET), (New, NO_OFFSET), (OutOfOrder, NO_OFFSET)],
+            };
+            assert_eq!(found, expected, "partition {partition} of {partitions}");
+        }
+    }
+
+    let error = convert(&stores, 1, false).map(drop).unwrap_err().to_string();
+    assert!(error.contains("only partly committed"), "{error}");
 }
 
 /// Restores `stores` as the cell with the given partitions of four, by the key `who`.

@@ -19,10 +19,8 @@ use tollgate_schema::{
 
 const LOGS: &str = "TOLLGATE_LOGS";
 const BATCHES: &str = "TOLLGATE_BATCHES";
-const PRODUCERS: &str = "TOLLGATE_PRODUCERS";
-const PRODUCER_SHARES: &str = "TOLLGATE_PRODUCER_SHARES";
-/// The tables that this module moves or drops.
-pub(super) const TABLES: &[&str] = &[LOGS, BATCHES, PRODUCERS, PRODUCER_SHARES];
+/// The tables that this module moves.
+pub(super) const TABLES: &[&str] = &[LOGS, BATCHES];
 
 /// A topic whose definition is in the database. Those from the configuration file are unknown here.
 pub(super) struct StoredTopic {
@@ -141,12 +139,6 @@ impl Mover<'_> {
             let position = [target.into(), batch.next_offset() + shift, batch.base_offset() + shift];
             values[1..4].clone_from_slice(&position.map(Value::BigInt));
             mover.upsert(target as usize, table, &values)
-        })?;
-
-        // Each partition has recorded only its own share of a batch, and the shares have changed.
-        self.each_row(PRODUCERS, |mover, _, _, _| {
-            mover.warn("Kafka producer states dropped; restart the producers", 1);
-            Ok(())
         })
     }
 }

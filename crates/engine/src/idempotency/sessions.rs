@@ -130,8 +130,7 @@ fn convert_batch(partitions: &mut [&mut Partition], registry: &Registry, ring: &
     }
 }
 
-/// Stores the reply of a session from the partition `source` under the hash of its key. It replaces any row
-/// of the same call, which can be a decline that a leader of release 0.1.0 has overruled.
+/// Stores the reply of a session from the partition `source` under the hash of its key.
 fn adopt(
     partitions: &mut [&mut Partition],
     registry: &Registry,
@@ -141,14 +140,24 @@ fn adopt(
 ) {
     let mut parts = session.identity().splitn(2, |byte| *byte == 0);
     let procedure = &*String::from_utf8_lossy(parts.next().unwrap_or_default());
-    let is_directed =
-        registry.find(procedure).is_some_and(|id| registry.get(id).procedure.kind == Kind::Directed);
+    let registered = registry.find(procedure).map(|id| registry.get(id));
+    let is_directed = registered.is_some_and(|registered| registered.procedure.kind == Kind::Directed);
     let destination = is_directed.then_some(source);
     let key = parts.next().unwrap_or_default();
-    let hash = KeyHash::plain(procedure, key, destination).protect(registry.token_key());
-    let call = KeyedCall { procedure, hash, parameters: session.parameters(), destination };
 
-    let store = partitions[usize::from(hash.partition(ring))].store_mut();
+    // A session does not show whether its call named the procedure or a policy's path.
+    let at_endpoint = registered.and_then(|registered| KeyHash::at_endpoint(registered, key));
+    for plain in at_endpoint.into_iter().chain([KeyHash::plain(procedure, key, destination)]) {
+        let hash = plain.protect(registry.token_key());
+        let call = KeyedCall { procedure, hash, parameters: session.parameters(), destination };
+        replace_reply(partitions[usize::from(hash.partition(ring))].store_mut(), &call, session);
+    }
+}
+
+/// Stores the reply of a session for `call`. It replaces any row of the same call, which can be a decline
+/// that a leader of release 0.1.0 has overruled.
+fn replace_reply(store: &mut Store, call: &KeyedCall<'_>, session: &TollgateSessionsRef<'_>) {
+    let hash = call.hash;
     let table = call.existing_table(store);
     let upsert = |store: &mut Store, row: &[Value]| {
         dynamic::upsert(store, table, row, &[], session.at()).expect("a session fits the table");

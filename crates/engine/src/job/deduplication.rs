@@ -34,7 +34,7 @@ impl Job {
         let data_key = registry.token_key();
 
         let destination = request.call.destination(procedure);
-        let plain = KeyHash::plain(&procedure.name, text, destination);
+        let plain = request.call.key_hash(request.registered, text);
         let hash = plain.protect(data_key);
         let call = KeyedCall {
             procedure: &procedure.name,

@@ -14,6 +14,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 use tokio::sync::oneshot;
+pub use tollgate_engine::call::KeyScope;
 use tollgate_engine::{
     call::{Arrival, Batch, Call, PayloadKind, ReplySink},
     failure::{FailedCall, Failure, FailureKind},
@@ -30,8 +31,8 @@ pub struct SingleCall<'a> {
     pub parameters: Vec<u8>,
     /// The partition specified by the caller.
     pub destination: Option<i32>,
-    /// An idempotency key.
-    pub identity: Option<&'a [u8]>,
+    /// An idempotency key and its scope.
+    pub identity: Option<(&'a [u8], KeyScope)>,
 }
 
 /// An in-flight call.
@@ -106,9 +107,9 @@ impl SingleCall<'_> {
         let mut bytes = self.parameters;
         let target = router.target(self.procedure, &bytes, self.destination)?;
         let parameters = 0..bytes.len() as u32;
-        let identity = self.identity.map(|identity| {
-            bytes.extend_from_slice(identity);
-            parameters.end..bytes.len() as u32
+        let identity = self.identity.map(|(key, scope)| {
+            bytes.extend_from_slice(key);
+            (parameters.end..bytes.len() as u32, scope)
         });
 
         let call = Call {
