@@ -30,8 +30,8 @@ pub enum PayloadKind {
     Ingest,
 }
 
-/// What the caller has addressed, within which its idempotency key is unique. A repeated request therefore has
-/// the same scope, whatever a deployment has put behind that address.
+/// What the caller has addressed, within which its idempotency key is unique. A repeated request therefore
+/// has the same scope, whatever a deployment has put behind that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyScope {
     /// The name of the procedure.

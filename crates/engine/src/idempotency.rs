@@ -122,7 +122,8 @@ impl KeyHash {
         KeyHash { bytes: sha256(&[name.as_bytes(), &[0], key, partition.as_bytes()]), table: replies::PLAIN }
     }
 
-    /// Like [`KeyHash::plain`], for a request to the HTTP path of a policy. Returns `None` if there is no path.
+    /// Like [`KeyHash::plain`], for a request to the HTTP path of a policy. Returns `None` if there is no
+    /// path.
     pub(crate) fn at_endpoint(registered: &RegisteredProcedure, key: &[u8]) -> Option<KeyHash> {
         let path = &registered.policy.as_ref()?.trigger.http.as_ref()?.path;
         debug_assert!(path.starts_with('/'), "a path could be mistaken for the name of a procedure");

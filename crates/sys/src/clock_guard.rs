@@ -1,7 +1,8 @@
 //! Checks the system clock against the monotonic clock. *Node time* follows the system clock while the two
 //! agree. After a jump it continues at the monotonic rate until the jump is reverted or accepted, so a wrong
 //! time never reaches a transaction. The monotonic clock cannot bridge a reboot or the pause of a virtual
-//! machine, after which the time can be *unknown*. This module reads no clock, which lets the simulator run it.
+//! machine, after which the time can be *unknown*. This module reads no clock, which lets the simulator run
+//! it.
 
 use serde::{Deserialize, Serialize};
 
