@@ -169,18 +169,18 @@ def raises(error_type: type[Exception], pattern: str) -> Iterator[None]:
 def check_backlog() -> None:
     """Checks an export of a backlog whose records were out of order, and older than a rule's delay."""
     write_events(1500, 30, payment)
-    rows = {row["id"]: row for row in pyarrow.parquet.read_table("events.parquet").to_pylist()}.values()
-    decided = [
-        row | {"tollgate_event": "e", "tollgate_backlog_time": row["at"]}
-        | {"tollgate_time": START + timedelta(days=40, milliseconds=number)}
-        for number, row in enumerate(sorted(rows, key=lambda row: row["arrived"]))
-    ]
-    pyarrow.parquet.write_table(pyarrow.Table.from_pylist(decided), "events.parquet")
+    table = pyarrow.parquet.read_table("events.parquet")
+    rows = sorted({row["id"]: row for row in table.to_pylist()}.values(), key=lambda row: row["arrived"])
+    for number, row in enumerate(rows):
+        row["tollgate_event"] = "e"
+        row["tollgate_backlog_time"] = row["at"]
+        row["tollgate_time"] = START + timedelta(days=40, milliseconds=number)
+    pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), "events.parquet")
 
     delayed = "[[rule]]\nname = 'later'\nafter = '2h'\nwhen = 'cents > 100'\ngive = { heat = 1 }\n"
-    policy = POLICY.replace('time_mode = "replay"\n', "") + "heat_seen = 'customer.heat'\n" + delayed
+    policy = re.sub(r"(time_mode|tokens) = .*\n", "", POLICY) + "heat_seen = 'customer.heat'\n" + delayed
     events = spark.read.parquet(os.path.abspath("events.parquet"))
-    check_training_set(write_pack("backlog", policy), events, 7, label_time="known")
+    check_training_set(write_pack("backlog", policy), events, 7)
 
 
 def short() -> None:
