@@ -1,6 +1,7 @@
 //! Tests of individual consensus behaviors, using simulated ticks and a network without latency. The server's
 //! simulator tests them in combination.
 
+mod drain;
 mod progress;
 
 use std::path::Path;

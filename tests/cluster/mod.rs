@@ -3,6 +3,7 @@
 
 mod bank;
 mod clocks;
+mod drain;
 mod failover;
 mod followers;
 mod forwarding;

@@ -66,6 +66,11 @@ pub struct Heartbeat {
     pub peak_delays_ms: Vec<u64>,
     /// The reason it should not be the leader, if any.
     pub impediment: Option<Ineligibility>,
+    /// The number of its open request to be drained, if any.
+    pub drain_request: Option<i64>,
+    /// The member ID and number of each such request that it has received. `None` during an upgrade from a
+    /// release that does not acknowledge them.
+    pub seen_drain_requests: Option<Vec<(u64, i64)>>,
     /// Whether the sender is ignoring a system clock jump. It can still become the leader, but it does not
     /// expire rows by age while it ignores the jump.
     pub has_clock_jumped: bool,

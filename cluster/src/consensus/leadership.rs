@@ -52,7 +52,6 @@ pub(super) struct LeadershipState {
     commit_wait_ticks: u64,
     has_commit_timed_out: bool,
     clock_skew_ticks: u64,
-    is_drained: bool,
     is_low_on_space: bool,
     lacks_key: bool,
     pub(super) has_clock_jumped: bool,
@@ -78,7 +77,7 @@ impl Consensus {
         let state = &self.leadership;
         if state.clock_skew_ticks >= CLOCK_SKEW_TICKS {
             Some(Ineligibility::Clock)
-        } else if state.is_drained {
+        } else if self.drain.is_drained {
             Some(Ineligibility::Drain)
         } else if state.is_low_on_space {
             Some(Ineligibility::Space)
@@ -126,12 +125,6 @@ impl Consensus {
     /// Returns the recent leader changes that made this node the leader, oldest first.
     pub fn leader_changes(&self) -> impl Iterator<Item = &LeaderChange> {
         self.leadership.changes.iter()
-    }
-
-    /// Marks this node as drained. It then leads only if no other node can.
-    pub fn drain(&mut self) {
-        self.leadership.is_drained = true;
-        self.send_heartbeat();
     }
 
     /// Records whether this node would reject writes for lack of memory or disk space.

@@ -6,13 +6,13 @@
 
 use thiserror::Error;
 
-use super::{Consensus, MemberView};
+use super::{Consensus, Ineligibility, MemberView};
 use crate::replica::MemberChange;
 
 /// Maximum cluster size. Every member stores all data, so more members add overhead but no capacity.
 const MEMBERS_MAX: usize = 9;
 
-/// The reason a leadership transfer or membership change was rejected.
+/// The reason a leadership transfer, drain or membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MembershipError {
     /// Only the leader can make the change.
@@ -28,8 +28,17 @@ pub enum MembershipError {
     #[error("cannot remove the leader; run `tollgate cluster transfer` first")]
     IsLeader,
     /// The cluster would lose its quorum.
-    #[error("removing this node would leave the cluster without a quorum; remove unreachable nodes first")]
+    #[error(
+        "removing this node would leave the cluster without a quorum; remove or restart unreachable and \
+         drained nodes first"
+    )]
     NoQuorum,
+    /// The cluster would lose its quorum if the node stopped after its drain.
+    #[error(
+        "not drained: the cluster would lose its quorum without this node, because too few others are \
+         healthy and not being drained; see `tollgate cluster status`"
+    )]
+    NeededForQuorum,
     /// No voter would remain.
     #[error("cannot remove the last voter")]
     LastVoter,
@@ -42,13 +51,15 @@ pub enum MembershipError {
 ///
 /// # Errors
 ///
-/// Fails if no voter would remain, or the remaining live voters would not form a quorum.
+/// Fails if no voter would remain, or the remaining live voters would not form a quorum. A drained voter
+/// counts as unreachable, because it may be stopped at any time.
 pub fn check_removal<'a>(
     nodes: impl IntoIterator<Item = &'a MemberView>,
     member: u64,
 ) -> Result<(), MembershipError> {
     let rest = nodes.into_iter().filter(|node| node.role.is_voter() && node.member != member);
-    let (alive, unreachable): (Vec<_>, Vec<_>) = rest.partition(|node| node.is_alive);
+    let (alive, unreachable): (Vec<_>, Vec<_>) =
+        rest.partition(|node| node.is_alive && node.impediment != Some(Ineligibility::Drain));
     match (alive.len(), unreachable.len()) {
         (0, 0) => Err(MembershipError::LastVoter),
         (alive, unreachable) if alive <= unreachable => Err(MembershipError::NoQuorum),

@@ -13,6 +13,7 @@
 //! - `leadership`: leader epochs, handover and failover.
 //! - `time`: the bound on this node's time, and its faults.
 //! - `members`: membership changes.
+//! - `drain`: the quorum check before a node is drained.
 //! - `snapshots`: log retention and snapshot catch-up.
 //! - `backup`: log retention for continuous backup.
 //! - `digests`: replica divergence detection.
@@ -26,6 +27,7 @@
 
 mod backup;
 mod digests;
+mod drain;
 mod frame;
 mod leadership;
 mod members;
@@ -204,6 +206,7 @@ pub struct Consensus {
     commits: RecentCommits,
     leader_heartbeats: staleness::LeaderHeartbeats,
     leadership: leadership::LeadershipState,
+    drain: drain::DrainState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
     storage: storage::StorageState,
@@ -262,6 +265,7 @@ impl Consensus {
             commits: RecentCommits::at(recovered_index),
             leader_heartbeats: staleness::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
+            drain: drain::DrainState::default(),
             digests: digests::Digests::default(),
             storage: storage::StorageState::default(),
             backup: backup::BackupState::default(),
@@ -418,6 +422,8 @@ impl Consensus {
             awaits_backup: self.awaits_backup(),
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
             impediment: self.ineligibility(),
+            drain_request: self.drain.request,
+            seen_drain_requests: Some(self.seen_drain_requests()),
             has_clock_jumped: self.leadership.has_clock_jumped,
             has_time_fault: self.time_fault().is_some(),
             members: self.leader_epoch().map_or(Vec::new(), |_| self.replica.members().all()),

@@ -99,6 +99,8 @@ async fn remove_node(
 }
 
 /// Transfer leadership away from this node and disconnect its clients
+///
+/// Fails if the cluster would lose its quorum without this node.
 #[utoipa::path(
     post, path = "/api/v1/admin/drain", tag = "cluster",
     responses((status = 200, description = "The cluster status", body = ClusterReport))

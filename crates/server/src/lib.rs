@@ -335,7 +335,7 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// Transfers leadership, then forwards calls until the clients have disconnected.
 async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
     let deadline = clock::now() + SUCCESSOR_TIMEOUT;
-    while cluster.drain().await.is_err() {
+    while cluster.drain_unchecked().await.is_err() {
         // Retry, because followers can lag briefly under load.
         if cluster.advertised_nodes().len() == 1 || clock::now() >= deadline {
             tracing::warn!("the leader is stopping, but no other node could take over");

@@ -63,6 +63,8 @@ pub struct Cluster {
     /// Read-locked while a call is being admitted. A leadership transfer takes the write lock.
     pub(super) admission: RwLock<()>,
     pub(super) forwarding: Forwarding,
+    /// Held during a requested drain, because a node has at most one open request.
+    drain_request: tokio::sync::Mutex<()>,
     is_drained: watch::Sender<bool>,
     is_stopping: watch::Sender<bool>,
     /// Set together with `id`.
@@ -120,6 +122,7 @@ impl Cluster {
             start_ms,
             roster: Mutex::new(roster),
             admission: RwLock::default(),
+            drain_request: tokio::sync::Mutex::default(),
             is_drained: watch::Sender::default(),
             is_stopping: watch::Sender::default(),
             epoch: identity.map(|identity| OnceLock::from(identity.epoch)).unwrap_or_default(),
@@ -417,12 +420,36 @@ impl Cluster {
         let _ = timeout(QUIESCE_TIMEOUT, quiesce).await;
     }
 
-    /// Gives up leadership and directs clients to other nodes until the process exits.
+    /// Drains this node on request, provided that a quorum remains if it then stops. This method is not
+    /// cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails without draining if the quorum needs this node, or if it is the leader and has no successor.
+    pub async fn drain(&self) -> Result<(), MembershipError> {
+        let _request = self.drain_request.lock().await;
+        self.replication.change(Consensus::request_drain);
+
+        let deadline = clock::now() + PEER_QUERY_TIMEOUT;
+        let outcome = loop {
+            match self.replication.read(Consensus::check_drain) {
+                Ok(()) => break self.drain_unchecked().await,
+                Err(error) if clock::now() >= deadline => break Err(error),
+                Err(_) => sleep(TICK).await,
+            }
+        };
+
+        self.replication.change(Consensus::end_drain_request);
+        outcome
+    }
+
+    /// Gives up leadership and directs clients to other nodes until the process exits. Use it only if the
+    /// node stops regardless of the quorum.
     ///
     /// # Errors
     ///
     /// Fails without draining if this node is the leader and has no successor.
-    pub async fn drain(&self) -> Result<(), MembershipError> {
+    pub async fn drain_unchecked(&self) -> Result<(), MembershipError> {
         if self.replication.read(Consensus::leader) == Some(self.profile.member) {
             // A newly elected leader must finish taking over before it can transfer leadership.
             drop(self.route().await);
