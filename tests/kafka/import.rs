@@ -177,6 +177,8 @@ fn events_see_earlier_reference_data_and_labels_wait_for_events() {
     setup.send("tags", 0, at_ms, ("2", Json::Null));
     setup.send("tags", 0, at_ms, (r#"{"card": 3}"#, Json::Null));
     setup.send("blocked", 1, at_ms, ("5", Json::Null));
+    // This record must not end the permanent entry.
+    setup.send("blocked", 1, at_ms, ("", json!({ "entry": 4, "until": iso(at_ms * 1000) })));
     for card in 1..=5 {
         setup.send("pays", 2, at_ms + 1, ("", payment(card, card, card, at_ms)));
     }
@@ -187,7 +189,7 @@ fn events_see_earlier_reference_data_and_labels_wait_for_events() {
     setup.server.restart();
     run_cli(&setup.server, &["import", "pause", "tags"]);
     setup.deploy(POLICY);
-    wait_for_offsets(&setup.server, "blocked", 4);
+    wait_for_offsets(&setup.server, "blocked", 5);
     wait_for(&setup.server, "pays", |status| status["lag_seconds"].as_i64() >= Some(3000));
     assert_eq!(setup.rows("SELECT COUNT(*) FROM pays"), ["0"]);
 

@@ -155,6 +155,29 @@ fn integer_list_entries_may_be_quoted_or_unquoted() {
 }
 
 #[test]
+fn only_an_explicit_replacement_shortens_a_list_entry() {
+    const LIST: &str = "/api/v1/lists/blocked_users";
+
+    let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
+    let stored = || http::get(server.http, LIST).unwrap().json()["entries"][0].clone();
+    server.post_ok(LIST, &json!({ "put": [{ "entry": "a", "reason": "stolen" }] }));
+
+    let put = ["a", "b", "b"].map(|entry| json!({ "entry": entry, "until": "2100-01-01 00:00:00" }));
+    assert_eq!(
+        server.post_ok(LIST, &json!({ "put": put })),
+        json!({ "put": 1, "added": 1, "kept": 1, "removed": 0 })
+    );
+
+    let command = ["rules", "edit-list", "blocked_users", "a", "--for", "1h", "--replace"];
+    let printed = run_cli(&server, &command[..6]);
+    assert!(printed.contains("0 put") && printed.contains("1 already listed"), "{printed}");
+    assert!(stored()["until"].is_null() && stored()["reason"] == "stolen", "{}", stored());
+
+    run_cli(&server, &command);
+    assert!(stored()["until"].is_string() && stored()["reason"].is_null(), "{}", stored());
+}
+
+#[test]
 fn decisions_can_be_filtered_by_outcome() {
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     server.post_ok("/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "bad" }] }));

@@ -246,7 +246,16 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
         "entities/block",
         json!({ "entities": entities, "reason": "ring", "expires_in": "7d" }),
     );
-    assert_eq!(result, json!({ "added": 2, "removed": 1, "policies": ["shop.orders"], "warnings": [] }));
+    assert_eq!(
+        result,
+        json!({
+            "added": 2, "updated": 0, "kept": 0, "removed": 1, "policies": ["shop.orders"], "warnings": [],
+        })
+    );
+
+    let shorter =
+        post_as_admin(server, "entities/block", json!({ "entities": entities, "expires_in": "1s" }));
+    assert!(shorter["kept"] == 2 && shorter["warnings"].to_string().contains("2 of 2"), "{shorter}");
 
     cluster.fail_over();
     cluster.leader();

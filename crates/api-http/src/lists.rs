@@ -15,7 +15,7 @@ use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy,
     model::{self, iso},
-    runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
+    runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListCounts, ListEntry, ListNames, ListRead},
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -108,7 +108,8 @@ async fn get_list_entries(
     masked_entries(&context, &caller, writes, response, "list entry reasons").map(Json)
 }
 
-/// The entries to add and remove in one transaction.
+/// The entries to add and remove in one transaction. Adding never shortens an entry. To replace one
+/// regardless of its expiry, send it in both fields.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListChangeRequest {
@@ -118,7 +119,7 @@ pub struct ListChangeRequest {
     pub remove: Vec<EntryText>,
 }
 
-/// An entry to add or replace.
+/// An entry to add or extend.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewListEntry {
@@ -130,11 +131,15 @@ pub struct NewListEntry {
     pub author: Option<String>,
 }
 
-/// The result of changing a list.
+/// The result of changing a list. Each number counts distinct entries.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct ListChangeResult {
-    /// The number of entries added or replaced.
-    pub put: usize,
+    /// The number of entries that were added, or got a later expiry or another reason.
+    pub put: i64,
+    /// The number of those entries that were not listed.
+    pub added: i64,
+    /// The number of entries that are unchanged, because they were already listed for at least as long.
+    pub kept: i64,
     /// The number of entries removed.
     pub removed: i64,
     /// The name of this cell, if it is one. The change must be repeated in the others.
@@ -194,9 +199,9 @@ async fn change_list(
         })
     };
 
-    let count = put.len();
     let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
-    let removed = system::call(&context.router, None, ListChange { list, put, remove }).await?;
+    let ListCounts { added, updated, kept, removed } =
+        system::call(&context.router, None, ListChange { list, put, remove }).await?;
     let cell = context.router.ring().cell().map(|cell| cell.name.clone());
-    Ok(Json(ListChangeResult { put: count, removed, cell }))
+    Ok(Json(ListChangeResult { put: added + updated, added, kept, removed, cell }))
 }

@@ -83,8 +83,11 @@ pub(super) struct List {
     /// Lifetime of the entries, such as 7d [default: no expiry]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse_us)]
     lasts: Option<i64>,
+    /// Replace existing entries even if they last longer
+    #[arg(long)]
+    replace: bool,
     /// Remove the entries instead of adding them
-    #[arg(long, conflicts_with = "lasts")]
+    #[arg(long, conflicts_with_all = ["lasts", "replace"])]
     remove: bool,
     #[command(flatten)]
     attribution: Attribution,
@@ -194,18 +197,19 @@ impl List {
         let author = self.attribution.author().map(|author| author.0);
         let count_key = if self.remove { "removed" } else { "put" };
         let mut count = 0;
+        let mut kept = 0;
         let mut scope = String::new();
 
         let mut send = |entries: Vec<&str>| {
             let mut request = ListChangeRequest::default();
             for text in entries {
-                let entry = EntryText(text.to_string());
-                if self.remove {
-                    request.remove.push(entry);
-                } else {
+                if self.remove || self.replace {
+                    request.remove.push(EntryText(text.to_string()));
+                }
+                if !self.remove {
                     let reason = self.attribution.reason.clone();
                     request.put.push(NewListEntry {
-                        entry,
+                        entry: EntryText(text.to_string()),
                         until: until.clone(),
                         reason,
                         author: author.clone(),
@@ -214,7 +218,8 @@ impl List {
             }
 
             let result: ListChangeResult = self.api.post(&path(&["lists", &self.list]), &request)?;
-            count += if self.remove { result.removed } else { result.put as i64 };
+            count += if self.remove { result.removed } else { result.put };
+            kept += result.kept;
             if let Some(name) = result.cell {
                 scope = format!(" in cell {} only; `tollgate cells run` changes all cells", cell(&name));
             }
@@ -231,6 +236,13 @@ impl List {
             }
             None => send(self.entries.iter().map(String::as_str).collect()),
         }?;
-        self.api.print(&json!({ count_key: count }), |_| format!("{}: {count} {count_key}{scope}", self.list))
+
+        self.api.print(&json!({ count_key: count, "kept": kept }), |_| {
+            let mut text = format!("{}: {count} {count_key}{scope}", self.list);
+            if kept > 0 {
+                text += &format!("\n{kept} already listed for at least as long; to overwrite, use --replace");
+            }
+            text
+        })
     }
 }

@@ -27,7 +27,7 @@ use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy,
     model::clip,
-    runtime::lists::{EntryText, ListChange, ListEntry},
+    runtime::lists::{EntryText, ListChange, ListCounts, ListEntry},
 };
 use tollgate_sys::clock;
 use utoipa::ToSchema;
@@ -97,7 +97,8 @@ pub(super) struct EntityListRequest {
     entities: Vec<EntityIdentifier>,
     /// The lists to add the entities to. The default is one list for each policy and entity type.
     lists: Option<Vec<String>>,
-    /// The lifetime of the entries, such as `7d`. They are permanent by default.
+    /// The lifetime of the entries, such as `7d`. They are permanent by default. An existing entry that lasts
+    /// longer is kept.
     #[schema(value_type = Option<String>)]
     expires_in: Option<DurationArg>,
     reason: Option<String>,
@@ -119,8 +120,12 @@ pub(super) struct EntityResetRequest {
 /// The result of blocking, allowing or resetting entities.
 #[derive(Serialize, ToSchema)]
 pub(super) struct EntityListResult {
-    /// The number of entries added or replaced.
-    added: usize,
+    /// The number of entries that were not listed.
+    added: i64,
+    /// The number of entries that got a later expiry or another reason.
+    updated: i64,
+    /// The number of entries that are unchanged, because they were already listed for at least as long.
+    kept: i64,
     /// The number of entries removed.
     removed: i64,
     /// The affected policies, as `pack.policy`.
@@ -315,8 +320,8 @@ async fn apply(
         })
         .collect();
 
-    let added = changes.iter().map(|change| change.put.len()).sum();
-    let removed = system::call(&directory.context.router, None, ListsChange { changes }).await?;
+    let ListCounts { added, updated, kept, removed } =
+        system::call(&directory.context.router, None, ListsChange { changes }).await?;
 
     let entities: Vec<_> =
         request.entities.iter().map(|entity| (&*entity.entity_type, &*entity.key.0)).collect();
@@ -324,6 +329,11 @@ async fn apply(
         directory.hidden_warnings(|source| entities.iter().any(|(name, _)| *name == source.name()));
     if let Some(cell) = directory.context.router.ring().cell() {
         warnings.insert(format!("Only cell {} has this change. Repeat it in the other cells.", cell.name));
+    }
+
+    if kept > 0 && until_us.is_some() {
+        let total = added + updated + kept;
+        warnings.insert(format!("Entries that already last longer are unchanged: {kept} of {total}."));
     }
 
     let listings = read(directory, &entities).await?;
@@ -344,6 +354,8 @@ async fn apply(
 
     Ok(EntityListResult {
         added,
+        updated,
+        kept,
         removed,
         policies: Vec::from_iter(policies),
         warnings: Vec::from_iter(warnings),

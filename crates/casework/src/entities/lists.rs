@@ -12,7 +12,7 @@ use tollgate_procedures::{
 };
 use tollgate_rules::{
     model::{ListUse, Matching, Policies, Precedence, Rule, RuleLogic, clip, iso},
-    runtime::lists::{self, ListChange},
+    runtime::lists::{self, ListChange, ListCounts},
 };
 use utoipa::ToSchema;
 
@@ -187,13 +187,13 @@ system_call! {
 }
 
 system_call! {
-    /// Changes several lists in one transaction. Returns the number of entries removed.
-    ListsChange("@EntityListsChange") -> i64 {
+    /// Changes several lists in one transaction.
+    ListsChange("@EntityListsChange") -> ListCounts {
         changes: Vec<ListChange>,
     }
 }
 
-pub(crate) fn change(tx: &mut MultiTx<'_>, call: ListsChange) -> Result<i64, Abort> {
+pub(crate) fn change(tx: &mut MultiTx<'_>, call: ListsChange) -> Result<ListCounts, Abort> {
     call.changes.into_iter().map(|change| lists::change(tx, change)).sum()
 }
 

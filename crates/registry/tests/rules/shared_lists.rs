@@ -2,7 +2,7 @@
 
 use super::operations::{DAY_US, Harness, wallet_with};
 use tollgate_rules::runtime::{
-    lists::{ListChange, ListEntry},
+    lists::{ListChange, ListEntry, ListRead},
     timers::TimersFire,
 };
 
@@ -56,16 +56,49 @@ fn expired_entries_leave_the_table() {
 }
 
 #[test]
+fn adding_never_shortens_an_entry_or_drops_its_reason() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let start_us = harness.0.now_us;
+    let until = |days: Option<i64>| days.map(|days| start_us + days * DAY_US);
+    let list = || "crowded_devices".to_string();
+
+    // Each step has the versions to add, the numbers of entries added, updated and kept, and the result.
+    for (versions, expected, (days, reason)) in [
+        (&[(Some(2), Some("chargeback")), (Some(1), None)][..], [1, 0, 0], (Some(2), "chargeback")),
+        (&[(Some(1), Some("velocity"))], [0, 0, 1], (Some(2), "chargeback")),
+        (&[(Some(3), None)], [0, 1, 0], (Some(3), "chargeback")),
+        (&[(None, Some("lost")), (None, None)], [0, 1, 0], (None, "lost")),
+        (&[(None, None)], [0, 0, 1], (None, "lost")),
+        (&[(None, Some("stolen"))], [0, 1, 0], (None, "stolen")),
+        (&[(Some(9000), Some("velocity"))], [0, 0, 1], (None, "stolen")),
+    ] {
+        let entry = |&(days, reason): &(Option<i64>, Option<&str>)| ListEntry {
+            entry: "d".into(),
+            until_us: until(days),
+            reason: reason.map(String::from),
+            author: None,
+            at_us: 0,
+        };
+        let change =
+            ListChange { list: list(), put: versions.iter().map(entry).collect(), remove: Vec::new() };
+        let counts = harness.0.call_system(&change).unwrap();
+        assert_eq!([counts.added, counts.updated, counts.kept], expected, "{versions:?}");
+
+        let read = ListRead { list: list(), after: String::new(), limit: 1 };
+        let stored = harness.0.call_system(&read).unwrap().unwrap().remove(0);
+        assert_eq!((stored.until_us, stored.reason.as_deref()), (until(days), Some(reason)), "{versions:?}");
+    }
+}
+
+#[test]
 fn a_replaced_entry_does_not_outlast_its_successor_in_the_archive() {
     let mut harness = Harness::new(&wallet_with(&[]));
     let now_us = harness.0.now_us;
     for days in [3000, 1] {
         let until_us = Some(now_us + days * DAY_US);
         let put = vec![ListEntry { entry: "d".into(), until_us, reason: None, author: None, at_us: 0 }];
-        harness
-            .0
-            .call_system(&ListChange { list: "crowded_devices".into(), put, remove: Vec::new() })
-            .unwrap();
+        let remove = vec!["d".into()];
+        harness.0.call_system(&ListChange { list: "crowded_devices".into(), put, remove }).unwrap();
     }
 
     let table = harness.0.catalog().find("TOLLGATE_FORMER_ENTRIES").unwrap();

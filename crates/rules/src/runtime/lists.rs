@@ -15,7 +15,11 @@ use serde::{
     Serialize,
     de::{Deserialize, Deserializer, Visitor},
 };
-use std::{collections::BTreeSet, fmt, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::Bound,
+};
 use tollgate_procedures::{
     abort::Abort,
     builtin::imports,
@@ -259,9 +263,42 @@ message! {
     }
 }
 
+impl ListEntry {
+    /// Orders the versions of an entry, so that the greatest lasts longest and has a reason if possible.
+    fn rank(&self) -> (i64, bool) {
+        (self.until_us.unwrap_or(i64::MAX), self.reason.is_some())
+    }
+}
+
+message! {
+    /// The number of distinct entries on which a change had each effect.
+    #[derive(Default)]
+    struct ListCounts {
+        /// The entries that were not listed.
+        added: i64,
+        /// The entries that got a later expiry or another reason.
+        updated: i64,
+        /// The entries that are unchanged, because they were already listed for at least as long.
+        kept: i64,
+        removed: i64,
+    }
+}
+
+impl std::iter::Sum for ListCounts {
+    fn sum<I: Iterator<Item = ListCounts>>(counts: I) -> ListCounts {
+        counts.fold(ListCounts::default(), |total, next| ListCounts {
+            added: total.added + next.added,
+            updated: total.updated + next.updated,
+            kept: total.kept + next.kept,
+            removed: total.removed + next.removed,
+        })
+    }
+}
+
 system_call! {
-    /// Upserts and removes list entries. Returns the number of entries removed.
-    ListChange("@ListChange") -> i64 {
+    /// Removes list entries, and then adds others. Adding never shortens an entry, so to replace one
+    /// unconditionally, do both.
+    ListChange("@ListChange") -> ListCounts {
         list: String,
         put: Vec<ListEntry>,
         remove: Vec<String>,
@@ -369,7 +406,7 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
 }
 
 /// Applies a [`ListChange`].
-pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
+pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<ListCounts, Abort> {
     let first = tx.partition(0);
     let is_only_in_backlog = |entry: &&String| {
         first.read().tollgate_lists().get(&call.list, entry).is_none()
@@ -377,20 +414,22 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     };
     let only_in_backlog = BTreeSet::from_iter(call.remove.iter().filter(is_only_in_backlog)).len();
 
-    // A user's change overrides the entries of rules, also in a backlog. A permanent entry covers them.
-    let expiring = call.put.iter().filter(|put| put.until_us.is_some()).map(|put| &put.entry);
+    // A removal also ends the entries that rules have added in a backlog.
     for partition in 0..tx.partitions() {
         let tx = &mut tx.partition(partition);
-        for entry in expiring.clone().chain(&call.remove) {
+        for entry in &call.remove {
             backlog_entries::remove(tx, &call.list, entry)?;
         }
     }
 
-    let removed = tx.everywhere(|tx| Ok(change_entries(tx, call)))??;
-    Ok(removed + only_in_backlog as i64)
+    let counts = tx.everywhere(|tx| Ok(change_entries(tx, call)))??;
+    Ok(ListCounts { removed: counts.removed + only_in_backlog as i64, ..counts })
 }
 
-fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange) -> Result<i64, Abort> {
+fn change_entries(
+    tx: &mut Tx<'_>,
+    ListChange { list, put, remove }: ListChange,
+) -> Result<ListCounts, Abort> {
     if tx.read().tollgate_lists().get(&list, LIST_MARKER).is_none() {
         let names = names(tx, ListNames {})?;
         let hint = did_you_mean(&list, names.iter().map(String::as_str));
@@ -411,22 +450,61 @@ fn change_entries(tx: &mut Tx<'_>, ListChange { list, put, remove }: ListChange)
         }
     }
 
-    for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
+    Ok(ListCounts { removed, ..add_entries(tx, &list, &put)? })
+}
+
+/// Adds entries on behalf of a user or an import. An existing entry never loses time or its reason.
+fn add_entries(tx: &mut Tx<'_>, list: &str, entries: &[ListEntry]) -> Result<ListCounts, Abort> {
+    let mut distinct = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| entry.entry != LIST_MARKER) {
+        let best = distinct.entry(&entry.entry).or_insert(entry);
+        if entry.rank() >= best.rank() {
+            *best = entry;
+        }
+    }
+
+    let now_us = tx.now_us();
+    let mut counts = ListCounts::default();
+    for new in distinct.into_values() {
+        let mut reason = new.reason.clone();
+        let read = tx.read();
+        let old = read.tollgate_lists().get(list, &new.entry);
+        let old_end_us = old.map(|old| old.until().unwrap_or(i64::MAX));
+        let new_end_us = new.until_us.unwrap_or(i64::MAX);
+
+        let has_new_reason = reason.is_some() && reason.as_deref() != old.and_then(|old| old.reason());
+        if old_end_us > Some(new_end_us) || old_end_us == Some(new_end_us) && !has_new_reason {
+            counts.kept += 1;
+            continue;
+        }
+
+        // An expired entry stays in the table while an import is behind.
+        if let Some(old) = old.filter(|_| old_end_us > Some(now_us)) {
+            counts.updated += 1;
+
+            // The reason of a rule is masked and erased by its author, so another author must not inherit it.
+            if reason.is_none() && decision_of(old.author()).is_none() {
+                reason = old.reason().map(str::to_string);
+            }
+        } else {
+            counts.added += 1;
+        }
+
         put_entry(
             tx,
             TollgateLists {
-                list: &list,
-                entry: &entry.entry,
-                until: entry.until_us,
-                reason: entry.reason.as_deref(),
-                author: entry.author.as_deref(),
+                list,
+                entry: &new.entry,
+                until: new.until_us,
+                reason: reason.as_deref(),
+                author: new.author.as_deref(),
                 at: now_us,
-                retained_until: entry.until_us,
+                retained_until: new.until_us,
             },
         )?;
     }
 
-    Ok(removed)
+    Ok(counts)
 }
 
 fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Option<Vec<ListEntry>>, Abort> {

@@ -155,11 +155,17 @@ const addition = (entries, { lasts, reason, author }) => ({
   put: entries.map((entry) => ({ entry, until: fromNow(lasts), reason, author })),
 });
 
+/** Describes the entries of an addition that were listed already, given the server's counts. */
+function existingText({ put, added, kept }) {
+  const updated = put > added ? ` Updated ${plural(put - added, "existing entry", "existing entries")}.` : "";
+  return kept > 0 ? `${updated} ${count(kept)} already listed for at least as long.` : updated;
+}
+
 function addDialog(list, onChange) {
   const entriesOf = ({ entries }) => (entries ?? "").split(/\s*\n\s*/).filter(Boolean);
   return {
     title: `Add to ${list}`,
-    description: "Takes effect with the next event. Existing entries get the new expiry and reason.",
+    description: "Takes effect with the next event. Existing entries that last longer are unchanged.",
     fields: html`<${TextArea} label="Entries (one per line)" name="entries" rows="3" required
       spellcheck=${false} /><${EntryFields} />`,
     submit: "Add",
@@ -167,8 +173,11 @@ function addDialog(list, onChange) {
     command: (values) =>
       command(["edit-list", list, ...entriesOf(values)], { for: values.lasts, ...authorOptions(values) }),
     async onSubmit(values) {
-      const { put } = await post(apiPath("lists", list), addition(entriesOf(values), values));
-      onChange(`Added ${put === 1 ? entriesOf(values)[0] : `${count(put)} entries`} to ${list}.`);
+      const entries = entriesOf(values);
+      const counts = await post(apiPath("lists", list), addition(entries, values));
+      const isSingle = entries.length === 1 && counts.added === 1;
+      const added = isSingle ? entries[0] : plural(counts.added, "entry", "entries");
+      onChange(`Added ${added} to ${list}.${existingText(counts)}`);
     },
   };
 }
@@ -198,14 +207,15 @@ const uploadDialog = (list, onChange) => ({
       ...(remove ? { remove: true } : { for: lasts, ...authorOptions(rest) }),
     }),
   async onSubmit(values, work) {
-    let total = 0;
+    const totals = { put: 0, added: 0, kept: 0, removed: 0 };
     const remark = await uploadCsv(values.file, [], work, async (rows) => {
       const entries = rows.map(([entry]) => entry);
       const body = values.remove ? { remove: entries } : addition(entries, values);
-      const { put, removed } = await postWithRetry(apiPath("lists", list), body, work.signal);
-      total += put + removed;
+      const counts = await postWithRetry(apiPath("lists", list), body, work.signal);
+      for (const name of Object.keys(totals)) totals[name] += counts[name];
     });
     const verb = values.remove ? "removed from" : "added to";
-    onChange(`${plural(total, "entry", "entries")} ${verb} ${list}.${remark}`);
+    const changed = plural(totals.added + totals.removed, "entry", "entries");
+    onChange(`${changed} ${verb} ${list}.${existingText(totals)}${remark}`);
   },
 });
