@@ -468,6 +468,9 @@ pub struct LabelRequest {
     /// The time from an event until its label became known, such as `7d`, for labels without their own time.
     #[schema(value_type = Option<String>)]
     pub delay: Option<DurationArg>,
+    /// Whether to skip the events that already have a label.
+    #[serde(default)]
+    pub keep_existing: bool,
 }
 
 /// An event ID, its label, the time of the label, and an entity key.
@@ -486,6 +489,8 @@ pub struct LabelResult {
     /// The number of events labeled.
     #[serde(rename = "labelled")]
     pub labeled: usize,
+    /// The number of events skipped because of `keep_existing`.
+    pub kept: usize,
     /// The IDs that match no event.
     pub unknown: Vec<String>,
     /// The IDs that match several events, which were not labeled.
@@ -522,6 +527,7 @@ async fn label_events(
 
     let mut unknown = Vec::new();
     let mut ambiguous = Vec::new();
+    let mut kept = 0;
     for labels in request.labels.chunks(LABEL_BATCH_SIZE) {
         caller.check_revoked()?;
         let labels: Vec<_> = labels
@@ -530,6 +536,7 @@ async fn label_events(
                 known_us: known_at.as_ref().map(|time| time.0),
                 delay_us: request.delay.as_ref().map(|delay| delay.0),
                 key: key.clone(),
+                keeps_existing: request.keep_existing,
                 ..EventLabel::new(id, label.as_deref())
             })
             .collect();
@@ -538,6 +545,7 @@ async fn label_events(
         let report = system::call(&context.router, None, call).await?;
         unknown.extend(report.unknown);
         ambiguous.extend(report.ambiguous);
+        kept += report.kept as usize;
 
         // A call that writes nothing does not wait for the WAL, so yield to let other connections run.
         tokio::task::yield_now().await;
@@ -549,8 +557,8 @@ async fn label_events(
 
     let label_warnings = labels.iter().filter_map(|label| policy?.event.label_warning(label));
     let warnings = label_warnings.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
-    let labeled = request.labels.len() - unknown.len() - ambiguous.len();
-    Ok(Json(LabelResult { labeled, unknown, ambiguous, warnings }))
+    let labeled = request.labels.len() - unknown.len() - ambiguous.len() - kept;
+    Ok(Json(LabelResult { labeled, kept, unknown, ambiguous, warnings }))
 }
 
 /// The reviews to return.

@@ -265,7 +265,7 @@ fn prepare(
     for (column, labels) in &event.labels {
         let labels = labels.iter().map(|(id, label)| EventLabel::new(id, Some(label)));
         let call = Label { policy: policy.into(), column: Some(column.clone()), labels: labels.collect() };
-        let LabelReport { unknown, ambiguous } = database.call_system(&call)?;
+        let LabelReport { unknown, ambiguous, .. } = database.call_system(&call)?;
         if let Some(id) = unknown.first().or(ambiguous.first()) {
             return Err(Abort::user(format!("cannot label event {id}: the ID is unknown or ambiguous")));
         }

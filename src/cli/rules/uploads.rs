@@ -155,6 +155,7 @@ impl Label {
                 column: self.column.clone(),
                 labels,
                 delay: self.label_delay.map(DurationArg),
+                keep_existing: false,
             };
             let result: LabelResult = api.post(&policy.policy_path("labels"), &request)?;
 

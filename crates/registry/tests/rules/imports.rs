@@ -134,6 +134,18 @@ impl Shop {
 }
 
 #[test]
+fn label_can_leave_an_existing_one_unchanged() {
+    let mut shop = Shop::new(&counting("u", "live", ""));
+    shop.decide(Payment { id: 1, day: 199, ..Payment::default() }).unwrap();
+    let mut send = |label, keeps_existing| {
+        shop.send(EventLabel { keeps_existing, ..EventLabel::new("1", Some(label)) }).unwrap().kept
+    };
+
+    assert_eq!([send("fraud", true), send("genuine", true)], [0, 1]);
+    shop.expect(200, 1);
+}
+
+#[test]
 fn import_locks_only_the_partitions_of_its_events() {
     let mut shop = Shop::new(&counting("s", "live", ""));
     let at_us = shop.time(1);

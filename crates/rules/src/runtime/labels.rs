@@ -53,6 +53,8 @@ message! {
         delay_us: Option<i64>,
         /// The key of the event's first entity, which selects among events that share the ID.
         key: Option<String>,
+        /// Whether to leave the event unchanged if it already has a label.
+        keeps_existing: bool,
     }
 }
 
@@ -85,6 +87,7 @@ impl EventLabel {
             known_us: None,
             delay_us: None,
             key: None,
+            keeps_existing: false,
         }
     }
 
@@ -129,6 +132,8 @@ message! {
         unknown: Vec<String>,
         /// The IDs shared by events of multiple customers.
         ambiguous: Vec<String>,
+        /// The number of events that keep an existing label.
+        kept: i64,
     }
 }
 
@@ -140,6 +145,7 @@ pub const AMBIGUOUS: &str = "this ID is shared by events of multiple customers, 
 /// The result of applying a label.
 enum LabelOutcome {
     Written,
+    Kept,
     Unknown,
     Ambiguous,
 }
@@ -214,12 +220,13 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
         partitions.require(homes.fold(PartitionSet::EMPTY, PartitionSet::union));
     }
 
-    let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
+    let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new(), kept: 0 };
     for label in call.labels {
         let outcome = apply_label(policy, &mut partitions, column, &label);
         let id = label.id;
         match outcome {
             Ok(LabelOutcome::Written) => {}
+            Ok(LabelOutcome::Kept) => report.kept += 1,
             Ok(LabelOutcome::Unknown) => report.unknown.push(id),
             Ok(LabelOutcome::Ambiguous) => report.ambiguous.push(id),
             Err(Abort::Row(reason)) => return Err(Abort::user(format!("invalid label for {id}: {reason}"))),
@@ -272,7 +279,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         let mut partitions = Partitions::all(tx, &policy.sources);
         let rows = match apply_label(&policy, &mut partitions, label, &event_label)? {
             LabelOutcome::Written => 1i64,
-            LabelOutcome::Unknown => 0,
+            LabelOutcome::Kept | LabelOutcome::Unknown => 0,
             LabelOutcome::Ambiguous => return Err(Abort::user(format!("{event}: {AMBIGUOUS}"))),
         };
 
@@ -364,6 +371,17 @@ fn apply_label(
 
     if found.len() > 1 && label.label.is_some() {
         return Ok(LabelOutcome::Ambiguous);
+    }
+
+    if label.keeps_existing {
+        for (home, known, _) in &found {
+            let store = partitions.store(*home);
+            let table = store.catalog().table(policy.event.table);
+            let row = event_row(&policy.event, store, &known.decision)?;
+            if row.is_some_and(|row| label_in_row(table, row.as_ref(), column).is_some()) {
+                return Ok(LabelOutcome::Kept);
+            }
+        }
     }
 
     let mut is_known = false;

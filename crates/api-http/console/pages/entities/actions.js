@@ -218,6 +218,7 @@ function LabelDialog({ entities, onClose, onDone }) {
   );
   const submit = async (_, { signal }) => {
     let changed = 0;
+    let kept = 0;
     for (const name of unique(events.map(fullName))) {
       const own = events.filter((event) => fullName(event) === name);
       const labels = own.map((it) => [
@@ -227,11 +228,18 @@ function LabelDialog({ entities, onClose, onDone }) {
         isMasked(it.customer) ? null : it.customer,
       ]);
       const path = apiPath("packs", own[0].pack, "policies", own[0].policy, "labels");
-      changed += (await postWithRetry(path, { labels }, signal)).labelled;
+      const body = { labels, keep_existing: Boolean(label) && !replaces };
+      const result = await postWithRetry(path, body, signal);
+      changed += result.labelled;
+      kept += result.kept;
     }
     const text = `${label ? "Labeled" : "Removed the label of"} ${plural(changed, "event")}`;
-    if (changed === events.length) toast(`${text}.`);
-    else toast(`${text}. The other ${events.length - changed} could not be identified.`, { tone: "warning" });
+    const missing = events.length - changed - kept;
+    const remarks = [
+      kept > 0 && ` ${kept} had been labeled in the meantime.`,
+      missing > 0 && ` The other ${missing} could not be identified.`,
+    ].filter(Boolean);
+    toast(`${text}.${remarks.join("")}`, remarks.length > 0 ? { tone: "warning" } : {});
     onDone();
   };
   return html`<${FormDialog} title=${`Label the events of ${describe(entities)}`}

@@ -200,7 +200,12 @@ impl<'a> Replay<'a> {
 /// Reports that the given checkouts were charged back.
 pub(super) fn charge_back(client: &HttpClient, ids: Vec<String>) -> Result<()> {
     let entry = |id| LabelEntry(id, Some(LabelValue::Text("chargeback".to_string())), None, None);
-    let body = LabelRequest { column: None, labels: ids.into_iter().map(entry).collect(), delay: None };
+    let body = LabelRequest {
+        column: None,
+        labels: ids.into_iter().map(entry).collect(),
+        delay: None,
+        keep_existing: false,
+    };
     request(client, "POST", "packs/shop/policies/checkout/labels", &body).map(drop)
 }
 
