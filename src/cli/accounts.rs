@@ -162,30 +162,16 @@ fn state(user: &UserInfo) -> String {
 }
 
 impl Name {
-    fn user_exists(&self) -> Result<bool> {
-        let list: UserList = self.api.get(&path(&["users"]))?;
-        Ok(list.users.iter().any(|user| user.name == self.name))
-    }
-
-    /// Updates a user. Checks that the user exists first, because the server would create a new user if the
-    /// name were misspelled.
-    fn change_user(&self, change: impl FnOnce() -> Result<UserChange>, outcome: &str) -> Result<ExitCode> {
-        ensure!(self.user_exists()?, "user {} does not exist; see `tollgate user list`", self.name);
-        let response: UserInfo = self.api.post(&path(&["users", &self.name]), &change()?)?;
+    fn change_user(&self, change: &UserChange, outcome: &str) -> Result<ExitCode> {
+        let response: UserInfo = self.api.post(&path(&["users", &self.name]), change)?;
         self.api.print(&response, |user| format!("{} {outcome}; roles: {}", self.name, cell(&user.roles)))
     }
 
     fn add_user(&self, roles: Vec<String>, has_password: bool) -> Result<ExitCode> {
         let Name { name, api } = self;
-        ensure!(
-            !self.user_exists()?,
-            "user {name} already exists; use `tollgate user set-roles` or `tollgate user password` to \
-             modify the user"
-        );
-
         let is_first = !api.get::<SessionInfo>(&path(&["session"]))?.login_required;
         let password = if has_password { Some(new_password()?) } else { None };
-        let change = UserChange { password, roles: Some(roles), disabled: None };
+        let change = UserChange { password, roles: Some(roles), disabled: None, create: Some(true) };
         let response: UserInfo = api.post(&path(&["users", name]), &change)?;
 
         let advice = format!(
@@ -206,7 +192,7 @@ impl Name {
 
 impl User {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let unchanged = UserChange::default();
+        let unchanged = UserChange { create: Some(false), ..UserChange::default() };
         match self.action {
             UserAction::List(api) => api.print(&api.get(&path(&["users"]))?, |list: &UserList| {
                 table(
@@ -220,11 +206,11 @@ impl User {
             }),
             UserAction::Add { user, roles, no_password } => user.add_user(roles, !no_password),
             UserAction::Roles { user, roles } => {
-                user.change_user(|| Ok(UserChange { roles: Some(roles), ..unchanged }), "updated")
+                user.change_user(&UserChange { roles: Some(roles), ..unchanged }, "updated")
             }
             UserAction::Password { name: Some(name), api } => {
-                let change = || Ok(UserChange { password: Some(new_password()?), ..unchanged });
-                Name { name, api }.change_user(change, "has a new password")
+                let change = UserChange { password: Some(new_password()?), ..unchanged };
+                Name { name, api }.change_user(&change, "has a new password")
             }
             UserAction::Password { name: None, api } => {
                 let old = tollgate_client::Credentials::from_env()?.password;
@@ -233,13 +219,13 @@ impl User {
                 api.print(&session, |_| "password changed; update TOLLGATE_PASSWORD".to_string())
             }
             UserAction::Disable(user) => {
-                user.change_user(|| Ok(UserChange { disabled: Some(true), ..unchanged }), "is disabled")
+                user.change_user(&UserChange { disabled: Some(true), ..unchanged }, "is disabled")
             }
             UserAction::Enable(user) => {
-                user.change_user(|| Ok(UserChange { disabled: Some(false), ..unchanged }), "is enabled")
+                user.change_user(&UserChange { disabled: Some(false), ..unchanged }, "is enabled")
             }
             // Any update to a user clears the lockout.
-            UserAction::Unlock(user) => user.change_user(|| Ok(unchanged), "is unlocked"),
+            UserAction::Unlock(user) => user.change_user(&unchanged, "is unlocked"),
             UserAction::Remove(user) => user.remove("users"),
         }
     }
@@ -261,7 +247,8 @@ impl Role {
                 format!("{roles}\nPermissions (docs/operations/security.md): {}", cell(&list.permissions))
             }),
             RoleAction::Set { role: Name { name, api }, grants } => {
-                let response: RoleInfo = api.post(&path(&["roles", &name]), &RoleChange { grants })?;
+                let response: RoleInfo =
+                    api.post(&path(&["roles", &name]), &RoleChange { grants, create: None })?;
                 api.print(&response, |role| format!("{name} has the grants [{}]", cell(&role.grants)))
             }
             RoleAction::Remove(role) => role.remove("roles"),

@@ -28,7 +28,7 @@ fn librdkafka_logs_in_with_a_client_certificate() {
     let authority = Authority::new();
     let config = format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file());
     let server = start_with_tls(&authority, &config);
-    administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+    administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"], "create": true }));
 
     let identity = authority.issue("gate-7");
     let mut config = rdkafka::ClientConfig::new();
@@ -73,7 +73,7 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
     let mut cluster = Cluster::start(&Settings { dynamic_sections, credentials, ..secured() });
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
-    administer(node, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["analyst"] }));
+    administer(node, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["analyst"], "create": true }));
 
     let (certificate, key) = authority.issue("gate-7");
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();

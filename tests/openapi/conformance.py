@@ -101,7 +101,7 @@ for path in ["entities", "entities/events", "entities/links"]:
 send("get", "decisions/groups", query={"by": "user_id", "where": "merchant_id!=null"})
 send("get", "streams/{name}", name="wallet_alerts")
 send("post", "roles/{name}", {"grants": ["SQLREAD"]}, name="readers")
-send("post", "users/{name}", {"roles": ["readers"]}, name="bob")
+send("post", "users/{name}", {"roles": ["readers"], "create": True}, name="bob")
 for path in [
     *"health status exports streams admin/backup session users roles api-keys audit packs lists casework".split(),
     *"decisions decisions/summary decisions/totals decisions/{id} decisions/about/{key}".split(),

@@ -64,7 +64,12 @@ fn client_certificate_identity_is_forwarded_over_cluster_tls() {
     let follower = (cluster.leader() + 1) % 3;
     let follower = &cluster.nodes[follower];
     line::load(follower);
-    administer(follower, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+    administer(
+        follower,
+        "POST",
+        "/api/v1/users/gate-7",
+        &json!({ "roles": ["application"], "create": true }),
+    );
 
     let gate = Credentials {
         ca_file: Some(clients.file()),

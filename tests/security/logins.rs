@@ -38,6 +38,41 @@ fn remotely_reachable_node_requires_user() {
 }
 
 #[test]
+fn adding_never_overwrites_an_account_and_updating_never_creates_one() {
+    let server = Server::with(&secured());
+    add_user(&server, "ann", &["admin"]);
+    let post = |path: &str, body: serde_json::Value| {
+        server.request(&user("ann"), "POST", &format!("/api/v1/{path}"), &body.to_string()).unwrap().status
+    };
+
+    // Exactly one of several concurrent additions wins.
+    let add = || post("users/bob", json!({ "password": PASSWORD, "roles": ["monitor"] }));
+    let mut statuses =
+        std::thread::scope(|scope| [(); 3].map(|()| scope.spawn(add)).map(|thread| thread.join().unwrap()));
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409]);
+
+    for (path, body, status) in [
+        ("users/bob", json!({ "password": "another long password", "roles": ["admin"] }), 409),
+        ("users/bob", json!({ "roles": ["admin"], "create": true }), 409),
+        ("users/bobb", json!({ "disabled": true }), 404),
+        ("users/bobb", json!({ "roles": ["admin"] }), 404),
+        ("users/ann", json!({ "disabled": true }), 409),
+        ("roles/gate", json!({ "grants": [], "create": false }), 404),
+        ("roles/gate", json!({ "grants": [], "create": true }), 200),
+        ("roles/gate", json!({ "grants": ["ADMIN"], "create": true }), 409),
+    ] {
+        assert_eq!(post(path, body.clone()), status, "{path} {body}");
+    }
+
+    let roles_of_bob =
+        || server.request(&user("bob"), "GET", "/api/v1/session", "").unwrap().json()["roles"].clone();
+    assert_eq!(roles_of_bob(), json!(["monitor"]));
+    assert_eq!(post("users/bob", json!({ "password": PASSWORD, "roles": ["gate"], "create": false })), 200);
+    assert_eq!(roles_of_bob(), json!(["gate"]));
+}
+
+#[test]
 fn first_user_enables_authentication_and_passwords_are_not_stored() {
     let mut server =
         Server::with(&Settings { sections: "[kafka]\nplain_without_tls = true\n", ..Settings::default() });
@@ -60,7 +95,9 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
         printed(&command(&server, &["user", "disable", "gate1"], ""), false)
             .contains("user gate1 does not exist")
     );
-    assert!(printed(&command(&server, &["user", "remove", "ann"], ""), false).contains("would be left"));
+    assert!(printed(&command(&server, &["user", "remove", "ann"], ""), false).contains("your own account"));
+    assert!(printed(&command(&server, &["user", "set-roles", "ann"], ""), false).contains("would be left"));
+    assert!(printed(&add(&server, "gate-1", "admin", PASSWORD), false).contains("already exists"));
 
     let logged = server.log();
     server.kill();

@@ -61,7 +61,7 @@ fn client_certificate_authenticates_common_name() {
     );
 
     line::load(&server);
-    administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+    administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"], "create": true }));
 
     let presenting =
         |certificate| Credentials { ca_file: Some(authority.file()), certificate, ..Credentials::default() };

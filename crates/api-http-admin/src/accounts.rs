@@ -122,7 +122,7 @@ async fn list_roles(State(context): AppState) -> Json<RoleList> {
     })
 }
 
-/// Changes to a user. Omitted fields keep their values.
+/// A new user, or changes to a user. Omitted fields keep their values.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
@@ -132,9 +132,14 @@ pub struct UserChange {
     /// The complete list of roles.
     pub roles: Option<Vec<String>>,
     pub disabled: Option<bool>,
+    /// If true, the user must be new. If false, they must exist. The default is true if the request has both
+    /// `password` and `roles`, and otherwise false.
+    pub create: Option<bool>,
 }
 
 /// Create or update a user
+///
+/// Creating never overwrites a user, and an update never creates one.
 #[utoipa::path(post, path = "/api/v1/users/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the user")),
     request_body = UserChange,
@@ -143,23 +148,23 @@ async fn set_user(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-    SecretBody(UserChange { password, roles, disabled }): SecretBody<UserChange>,
+    SecretBody(UserChange { password, roles, disabled, create }): SecretBody<UserChange>,
 ) -> Result<Json<UserInfo>> {
+    let is_new = create.unwrap_or(password.is_some() && roles.is_some());
     let verifier = match password {
         Some(password) => Some(security::new_verifier(password).await?),
         None => None,
     };
 
-    let exists = context.security.accounts().users.contains_key(&name);
     let changes = [
-        Some(if exists { "changed" } else { "created" }.to_string()),
+        Some(if is_new { "created" } else { "changed" }.to_string()),
         verifier.is_some().then(|| "password set".to_string()),
         roles.as_ref().map(|roles| format!("roles [{}]", roles.join(", "))),
         disabled.map(|is_disabled| if is_disabled { "disabled" } else { "enabled" }.to_string()),
     ];
     let subject = format!("user {name}: {}", changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
 
-    let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
+    let change = Change::PutUser { name: name.clone(), is_new, verifier, roles, disabled };
     context.security.administer(&caller, change, subject).await?;
     user(&context.security.accounts(), &name).map(Json).ok_or_else(|| removed_concurrently(&name))
 }
@@ -186,6 +191,8 @@ pub struct RoleChange {
     /// Permissions such as `SQLREAD`, `call:PROCEDURE`, `read:TOPIC` or `write:TOPIC`.
     #[schema(value_type = Vec<String>)]
     pub grants: Vec<Grant>,
+    /// If true, the role must be new. If false, it must exist. By default, both are allowed.
+    pub create: Option<bool>,
 }
 
 /// Create a role or replace its grants
@@ -197,11 +204,12 @@ async fn set_role(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-    JsonBody(RoleChange { grants }): JsonBody<RoleChange>,
+    JsonBody(RoleChange { grants, create }): JsonBody<RoleChange>,
 ) -> Result<Json<RoleInfo>> {
     let grant_names: Vec<String> = grants.iter().cloned().map(String::from).collect();
     let subject = format!("role {name}: grants [{}]", grant_names.join(", "));
-    context.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
+    let change = Change::PutRole { name: name.clone(), is_new: create, grants };
+    context.security.administer(&caller, change, subject).await?;
     role(&context.security.accounts(), &name).map(Json).ok_or_else(|| removed_concurrently(&name))
 }
 

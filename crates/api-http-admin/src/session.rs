@@ -188,7 +188,8 @@ async fn change_password(
     let verifier =
         security::new_verifier(new).await.map_err(|error| ApiError::parameter("new", error.to_string()))?;
     let subject = format!("user {name}: password set");
-    let change = Change::PutUser { name, verifier: Some(verifier), roles: None, disabled: None };
+    let change =
+        Change::PutUser { name, is_new: false, verifier: Some(verifier), roles: None, disabled: None };
     security.administer(&caller, change, subject).await?;
 
     let cookie = match access::cookie(&headers, SESSION_COOKIE) {

@@ -93,12 +93,20 @@ pub enum Change {
     /// Creates or updates a user. Fields that are `None` keep their value.
     PutUser {
         name: String,
+        /// Whether the user must be new. Otherwise, they must exist.
+        is_new: bool,
         verifier: Option<Box<Verifier>>,
         roles: Option<Vec<String>>,
         disabled: Option<bool>,
     },
     RemoveUser(String),
-    PutRole(String, Vec<Grant>),
+    /// Creates a role or replaces its grants.
+    PutRole {
+        name: String,
+        /// Whether the role must be new or must exist. `None` allows both.
+        is_new: Option<bool>,
+        grants: Vec<Grant>,
+    },
     RemoveRole(String),
     CreateApiKey(String, Box<ApiKey>),
     RevokeApiKey(String),
@@ -112,6 +120,16 @@ pub enum Change {
     EndSession(String),
     /// User names, each with an address from which the user has logged in with a password.
     AddLoginAddresses(Vec<(String, IpAddr)>),
+}
+
+impl Change {
+    /// Returns whether this change disables or removes `user`.
+    pub(super) fn locks_out(&self, user: &str) -> bool {
+        match self {
+            Change::RemoveUser(name) | Change::PutUser { name, disabled: Some(true), .. } => name == user,
+            _ => false,
+        }
+    }
 }
 
 /// The reason an account change was rejected.
@@ -409,11 +427,12 @@ impl Accounts {
         next.sessions.retain(|_, session| !session.is_expired(now_us));
 
         match change {
-            Change::PutUser { name, verifier, roles, disabled } => {
+            Change::PutUser { name, is_new, verifier, roles, disabled } => {
+                self.check_user_exists(&name, !is_new)?;
                 next.put_user(name, verifier.map(|verifier| *verifier), roles, disabled, now_us)?;
             }
             Change::RemoveUser(name) => next.remove_user(&name)?,
-            Change::PutRole(name, grants) => next.put_role(name, grants)?,
+            Change::PutRole { name, is_new, grants } => next.put_role(name, is_new, grants)?,
             Change::RemoveRole(name) => next.remove_role(&name)?,
             Change::CreateApiKey(..) if is_auth_disabled => {
                 return conflict(
@@ -473,6 +492,21 @@ impl Accounts {
         }
     }
 
+    /// Fails unless the user `name` exists exactly if `must_exist` is set.
+    fn check_user_exists(&self, name: &str, must_exist: bool) -> Result<(), AccountsError> {
+        check_name(name)?;
+        match self.stored_user(name)? {
+            Some(_) if !must_exist => Err(AccountsError::Conflict(format!(
+                "user {name} already exists; change their roles or their password, or choose another name"
+            ))),
+            None if must_exist => {
+                let hint = did_you_mean(name, self.users.keys().map(String::as_str));
+                Err(AccountsError::Unknown(format!("user {name} does not exist{hint}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns `roles` sorted and without duplicates. Fails if a role does not exist.
     fn checked_roles(&self, mut roles: Vec<String>) -> Result<Vec<String>, AccountsError> {
         roles.sort();
@@ -492,7 +526,6 @@ impl Accounts {
         disabled: Option<bool>,
         now_us: i64,
     ) -> Result<(), AccountsError> {
-        check_name(&name)?;
         // Every change increases the version, so no earlier user had this ID.
         let user =
             self.stored_user(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
@@ -532,12 +565,17 @@ impl Accounts {
         Ok(())
     }
 
-    fn put_role(&mut self, name: String, mut grants: Vec<Grant>) -> Result<(), AccountsError> {
+    fn put_role(
+        &mut self,
+        name: String,
+        is_new: Option<bool>,
+        mut grants: Vec<Grant>,
+    ) -> Result<(), AccountsError> {
         check_name(&name)?;
         // `ALLOW` in DDL is case-insensitive, so role names must differ by more than case.
         let existing = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
         if let Some(known) = existing
-            && !self.roles.contains_key(&name)
+            && (is_new == Some(true) || !self.roles.contains_key(&name))
         {
             let kind = match self.declared_role(known) {
                 Some(_) => "is declared in the schema",
@@ -545,6 +583,10 @@ impl Accounts {
                 None => "is built in",
             };
             return Err(AccountsError::Conflict(format!("role {known} {kind}; choose another name")));
+        }
+
+        if is_new == Some(false) && existing.is_none() {
+            return Err(AccountsError::Unknown(format!("unknown role {name}")));
         }
 
         grants.sort();
@@ -633,7 +675,20 @@ mod tests {
     fn user(name: &str, roles: &[&str], has_password: bool) -> Change {
         let verifier = has_password.then(|| VERIFIER.clone().into());
         let roles = roles.iter().map(|role| role.to_string());
-        Change::PutUser { name: name.into(), verifier, roles: Some(roles.collect()), disabled: None }
+        Change::PutUser {
+            name: name.into(),
+            is_new: true,
+            verifier,
+            roles: Some(roles.collect()),
+            disabled: None,
+        }
+    }
+
+    fn update(name: &str, roles: &[&str], has_password: bool) -> Change {
+        let Change::PutUser { name, verifier, roles, disabled, .. } = user(name, roles, has_password) else {
+            unreachable!()
+        };
+        Change::PutUser { name, is_new: false, verifier, roles, disabled }
     }
 
     fn key(roles: &[&str]) -> Change {
@@ -666,12 +721,17 @@ mod tests {
     #[test]
     fn invalid_changes_have_actionable_errors() {
         let ann = || user("ann", &["admin"], true);
-        let role = |name: &str| Change::PutRole(name.into(), Vec::new());
+        let put_role = |name: &str, is_new| Change::PutRole { name: name.into(), is_new, grants: Vec::new() };
+        let role = |name: &str| put_role(name, None);
         for (changes, part) in [
             (vec![user("ann", &["analyst"], true)], "needs a password and the role admin"),
             (vec![user("ann", &["admin"], false)], "needs a password and the role admin"),
             (vec![ann(), Change::RemoveUser("ann".into())], "would be left"),
             (vec![ann(), Change::RemoveUser("anne".into())], "did you mean"),
+            (vec![ann(), ann()], "user ann already exists"),
+            (vec![ann(), update("anne", &[], false)], "user anne does not exist"),
+            (vec![role("gate"), put_role("gate", Some(true))], "role gate already exists"),
+            (vec![put_role("gate", Some(false))], "unknown role gate"),
             (vec![user("a:b", &["admin"], true)], "a name must start"),
             (vec![user("ann", &["boss"], true)], "unknown role boss; available roles: admin"),
             (vec![key(&["admin"])], "first create an administrator"),
@@ -735,6 +795,7 @@ mod tests {
             (10..30).map(|key| key.to_string()).chain(["a".into()]).collect::<Vec<_>>()
         );
         assert_eq!(keys(&accounts.apply(user("bob", &[], true), false, 0).unwrap()), ["a"]);
+        assert_eq!(keys(&accounts.apply(update("ann", &["admin"], true), false, 0).unwrap()).len(), 20);
         assert_eq!(keys(&accounts.apply(user("bob", &[], false), false, 128).unwrap()), ["29"]);
     }
 
@@ -748,10 +809,13 @@ mod tests {
 
         prop_oneof![
             3 => (name(), role(), any::<bool>()).prop_map(|(name, role, password)| user(&name, &[&role], password)),
-            1 => (name(), any::<Option<bool>>())
-                .prop_map(|(name, disabled)| Change::PutUser { name, verifier: None, roles: None, disabled }),
+            3 => (name(), role(), any::<bool>())
+                .prop_map(|(name, role, password)| update(&name, &[&role], password)),
+            1 => (name(), any::<Option<bool>>()).prop_map(|(name, disabled)| {
+                Change::PutUser { name, is_new: false, verifier: None, roles: None, disabled }
+            }),
             1 => name().prop_map(Change::RemoveUser),
-            2 => (role(), grants).prop_map(|(role, grants)| Change::PutRole(role, grants)),
+            2 => (role(), grants).prop_map(|(name, grants)| Change::PutRole { name, is_new: None, grants }),
             1 => role().prop_map(Change::RemoveRole),
             1 => ("[xy]", name()).prop_map(|(key, name)| session(&key, &name, 9)),
         ]

@@ -477,6 +477,11 @@ impl Security {
         subject: String,
     ) -> Result<(), ChangeError> {
         caller.require_user("change users, roles or API keys")?;
+        if caller.name().is_some_and(|name| change.locks_out(name)) {
+            let reason = "you cannot disable or remove your own account; log in as another administrator";
+            return Err(AccountsError::Conflict(reason.to_string()).into());
+        }
+
         let guard = self.change_lock.lock().await;
         // The change that held the lock before may have revoked the caller's permission.
         caller.check_revoked()?;

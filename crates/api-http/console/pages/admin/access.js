@@ -34,9 +34,5 @@ export function Checklist({ legend, options, initial }) {
 
 export const checkedNames = (form) => new FormData(form).getAll("checked");
 
-/** A name field that rejects existing names, because the API would overwrite that user or role. */
-export function NameField({ existing }) {
-  const escaped = existing.map(({ name }) => name.replaceAll(/[$()*+.?[\\\]^{|}/]/g, "\\$&"));
-  return html`<${TextField} label="Name" name="name" required pattern=${`(?!(${escaped.join("|")})$)\\S+`}
-    title="A unique name without spaces" />`;
-}
+export const NameField = () =>
+  html`<${TextField} label="Name" name="name" required pattern=${"\\S+"} title="A name without spaces" />`;

@@ -11,12 +11,12 @@ import { Checklist, NameField, checkedNames, openChange, rowAction, useAccess } 
 const grantsOf = ({ individual }, form) => [...checkedNames(form), ...(individual?.match(/[^\s,]+/g) ?? [])];
 
 /** Returns the dialog that edits a role, or adds one if it has no name. */
-function editRole({ name, grants = [] }, { roles, permissions }) {
+function editRole({ name, grants = [] }, { permissions }) {
   const options = permissions.map((permission) => [permission, PERMISSION_DESCRIPTIONS[permission]]);
   const individual = grants.filter((grant) => grant.includes(":")).join(" ");
   return {
     title: name ? `Edit grants for ${name}` : "Add role",
-    fields: html`${!name && html`<${NameField} existing=${roles} />`}
+    fields: html`${!name && html`<${NameField} />`}
       <${Checklist} legend="Permissions" options=${options} initial=${grants} />
       <${TextField} label="Individual procedures and topics" name="individual" defaultValue=${individual}
         placeholder="call:ValidateEntry read:FRAUD" />`,
@@ -24,7 +24,7 @@ function editRole({ name, grants = [] }, { roles, permissions }) {
     command: (values, form) =>
       tollgate(["role", "set", name ?? values.name ?? "NAME", ...grantsOf(values, form)]),
     onSubmit: (values, form) =>
-      post(apiPath("roles", name ?? values.name), { grants: grantsOf(values, form) }),
+      post(apiPath("roles", name ?? values.name), { grants: grantsOf(values, form), create: !name }),
     done: (values) => `Role ${name ?? values.name} saved.`,
   };
 }

@@ -13,21 +13,22 @@ import { Checklist, NameField, checkedNames, openChange, rowAction, useAccess } 
 /** Maximum number of users listed. Search finds the rest. */
 const USERS_SHOWN = 100;
 
-const save = (name, changes) => post(apiPath("users", name), changes);
+const add = (name, user) => post(apiPath("users", name), { ...user, create: true });
+const save = (name, changes) => post(apiPath("users", name), { ...changes, create: false });
 
 function roleChecklist(roles, initial) {
   const options = roles.map(({ name, grants }) => [name, grants.join(", ")]);
   return html`<${Checklist} legend="Roles" options=${options} initial=${initial} />`;
 }
 
-const addUser = ({ users, roles }) => ({
+const addUser = ({ roles }) => ({
   title: "Add user",
-  fields: html`<${NameField} existing=${users} /><${NewPassword} />${roleChecklist(roles, [])}`,
+  fields: html`<${NameField} /><${NewPassword} />${roleChecklist(roles, [])}`,
   submit: "Add",
   command: ({ name }, form) =>
     tollgate(["user", "add", name ?? "NAME"], { roles: checkedNames(form).join() }),
   onSubmit: (values, form) =>
-    save(values.name, { password: confirmedPassword(values), roles: checkedNames(form) }),
+    add(values.name, { password: confirmedPassword(values), roles: checkedNames(form) }),
   done: ({ name }) => `User ${name} added.`,
 });
 
@@ -75,7 +76,7 @@ const removeUser = ({ name }) => ({
 function userActions(query, user) {
   if (user.configured) return html`<span class="muted">Managed in the configuration file</span>`;
   const action = (label, define) => rowAction(query, user, label, define);
-  // Prevent users from locking themselves out. They change their own password on the account page.
+  // The server does not let users lock themselves out. They change their password on the account page.
   if (user.name === userName()) return action("Roles", editRoles);
   return [
     action("Roles", editRoles),
@@ -122,7 +123,7 @@ export function Users() {
 
 export function FirstUser() {
   const create = async (values) => {
-    await save(values.user, { password: confirmedPassword(values), roles: ["admin"] });
+    await add(values.user, { password: confirmedPassword(values), roles: ["admin"] });
     await logIn(values.user, values.password);
   };
   const command = ({ user }) => tollgate(["user", "add", user ?? "NAME"], { roles: "admin" });
