@@ -232,13 +232,15 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
         server.post("/api/v1/packs/wallet", &body).json()
     };
 
+    assert_eq!(deploy("ann", "0s", json!({}))["error"]["parameter"], "guard", "it would monitor nothing");
+
     deploy("ann", "0s", json!({ "over_limit": 70_000, "burst": 0 }));
     for (lasts, rules) in [
         ("1d", json!({ "over_limit": 70_000, "burst": 0 })),
         ("0s", json!({ "over_limit": 0, "burst": 0 })),
         ("0s", json!({ "over_limit": 1_000_000, "burst": 0 })),
         ("0s", json!({ "over_limit": 70_000, "burst": 0, "third_block": 0 })),
-        ("0s", json!({})),
+        ("0s", json!({ "burst": 0 })),
     ] {
         assert_eq!(deploy("bob", lasts, rules.clone())["proposal"], true, "{lasts} {rules}");
     }

@@ -458,6 +458,11 @@ async fn deploy_pack(
     if request.files.is_empty() {
         return Err(ApiError::parameter("files", "a pack must contain at least one policy file"));
     }
+    if request.guard.as_ref().is_some_and(|guard| guard.rules.values().all(BTreeMap::is_empty)) {
+        let reason = "the guard has nothing to monitor: it needs a new or changed rule that has history and \
+                      can be demoted";
+        return Err(ApiError::parameter("guard", reason));
+    }
 
     let before = context.router.registry();
     let name = active_pack(&before, &name).map_or(name, |pack| pack.name.clone());

@@ -5,7 +5,7 @@ use super::{
     html_report, models, pending, pull, replay, reports, suggest,
 };
 use crate::cli::{explain::version_suffix, options, output::sanitized, time};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use std::{
     path::{Path, PathBuf},
@@ -279,11 +279,6 @@ impl Deploy {
             BacktestRequest { files: files.clone(), reinstate: self.reinstate, ..Default::default() };
         let result = self.local.api.post::<BacktestResult>(&self.local.path(&["backtest"]), &request);
         let rules = result.context("--guard requires a backtest of past decisions as a baseline")?.guards;
-        ensure!(
-            !rules.is_empty(),
-            "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"
-        );
-
         Ok(GuardSettings { lasts: DurationArg(lasts_us), rules })
     }
 }

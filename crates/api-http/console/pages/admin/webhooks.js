@@ -22,7 +22,7 @@ import {
 } from "../../components/index.js";
 import { count, plural } from "../../lib/format.js";
 import { useQuery } from "../../lib/hooks.js";
-import { Failure, apiPath, get, post, remove } from "../../lib/http.js";
+import { apiPath, get, post, remove } from "../../lib/http.js";
 import { html, useState } from "../../vendor/preact.js";
 
 const EVENT_TYPES = {
@@ -59,7 +59,6 @@ function edit(webhook, onSaved) {
       </div>`,
     async onSubmit({ name, url, ...checked }) {
       const events = Object.keys(EVENT_TYPES).filter((type) => checked[type]);
-      if (events.length === 0) throw new Failure("rejected", "Select at least one event type");
       const path = webhook ? apiPath("webhooks", webhook.name) : apiPath("webhooks");
       onSaved(await post(path, { name, url, events }));
     },

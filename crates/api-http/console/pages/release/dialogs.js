@@ -51,8 +51,6 @@ async function deploy(props, { guard: lasts, ...overrides }, values, { signal, o
   const body = { files: { ...props.files, ...props.tests.data?.files }, reinstate: props.reinstate };
   if (lasts) {
     const { guards } = await runWhenIdle(packPath(props.pack.pack, "backtest"), body, signal, onProgress);
-    const problem = "Nothing to guard: no new or changed rule has backtest data and can be demoted";
-    if (Object.keys(guards).length === 0) throw new Failure("rejected", problem);
     body.guard = { lasts, rules: guards };
   }
   if (!signal.aborted) await send(props, [], { ...body, ...overrides }, values);
