@@ -158,6 +158,8 @@ impl SchemaChange {
     /// the tables and policies that a `CUT WINDOWS OF` clause names.
     fn check_unchanged_packs(&self, accepted_cuts: &[(String, String)]) -> Result<(), SchemaChangeError> {
         mistakes::check_unchanged(&self.before, &self.after)?;
+        mistakes::check_cut_policies(&self.after, accepted_cuts)
+            .map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
         mistakes::check_ttls(&self.before, &self.after, accepted_cuts)
             .map_err(|error| SchemaChangeError::Declaration(error.to_string()))
     }

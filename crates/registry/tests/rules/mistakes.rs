@@ -110,6 +110,11 @@ fn ttl_cuts_windows_only_if_the_statement_names_their_policies() {
     alter(&mut harness, &shorten(24)).unwrap();
     assert!(harness.0.registry().pack_faults().is_empty());
 
+    for (name, hint) in [("shop.pya", "shop.pay"), ("everything", "'pack.policy'")] {
+        let error = alter(&mut harness, &format!("{} CUT WINDOWS OF '{name}'", shorten(2))).unwrap_err();
+        assert!(error.contains(&format!("unknown policy '{name}'")) && error.contains(hint), "{error}");
+    }
+
     // Neither a deployment nor the consent of one policy cuts the windows of another.
     let shorter = replaced(shop("cents > 5", ""), "30 DAYS", "1 HOURS");
     assert!(rejection(&harness, &shorter).ends_with("CUT WINDOWS OF 'other.audit'"));

@@ -12,6 +12,7 @@ use std::{cell::LazyCell, collections::BTreeSet, fmt, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableDef},
     ddl,
+    suggest::did_you_mean,
 };
 
 type Compiled = Result<PackProcedures, Vec<Diagnostic>>;
@@ -86,6 +87,40 @@ pub fn check_unchanged(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result
     }
 
     Ok(())
+}
+
+/// A name in `CUT WINDOWS OF` that is not that of a policy.
+#[derive(Debug, thiserror::Error)]
+#[error("CUT WINDOWS OF names the unknown policy '{name}'{hint}")]
+pub struct UnknownPolicy {
+    name: String,
+    hint: String,
+}
+
+/// Checks that each table and policy in `accepted` names a deployed policy.
+pub fn check_cut_policies(
+    after: &CompiledCatalog,
+    accepted: &[(String, String)],
+) -> Result<(), UnknownPolicy> {
+    if accepted.is_empty() {
+        return Ok(());
+    }
+
+    // A cut can also belong to a policy that exists only in a shadow.
+    let policies = after.policies();
+    let cuts =
+        after.packs().flat_map(|(_, compiled)| mistakes(compiled)).filter_map(|found| found.cut.as_ref());
+    let active = policies.iter().map(|policy| policy.id.full_name.as_str());
+    let known = BTreeSet::from_iter(active.chain(cuts.map(|cut| cut.policy.as_str())));
+
+    let is_known = |name: &str| known.iter().any(|known| known.eq_ignore_ascii_case(name));
+    let Some((_, name)) = accepted.iter().find(|(_, name)| !is_known(name)) else { return Ok(()) };
+    let mut hint = did_you_mean(name, known.iter().copied());
+    if hint.is_empty() {
+        hint = "; use the form 'pack.policy', or omit the clause to see the affected policies".to_string();
+    }
+
+    Err(UnknownPolicy { name: name.clone(), hint })
 }
 
 /// A TTL that would cut the windows of deployed rules.
