@@ -33,7 +33,9 @@ use tollgate_storage::{
 };
 
 /// The error message for a key that is reused with different parameters.
-pub const REUSED: &str = "the idempotency key was already used with different parameters";
+pub const REUSED: &str = "the idempotency key was already used with different parameters, so nothing ran \
+                          now; the original call has committed, unless its procedure declined it; use a new \
+                          key only for a new request";
 
 /// The size of the stored part of a hash.
 const HASH_BYTES: usize = 16;

@@ -25,6 +25,7 @@ fn retry_returns_stored_response() {
     let other = keyed(&server, "Pay", "[1, 6]", "till 7, receipt 1");
     let expected = (422, "idempotency_key_reused".to_string(), Some("Idempotency-Key".to_string()));
     assert_eq!(other.error(), expected);
+    assert!(other.body.contains("nothing ran now; the original call has committed"), "{}", other.body);
     assert_eq!(server.post("/api/v1/admin/snapshot", "").status, 200);
     assert_eq!(keyed(&server, "Pay", "[1, 0]", "after the snapshot").scalar(), 20);
 
