@@ -161,6 +161,9 @@ const checks = {
       support.intercepting(/v1\/status/, (route) => route.fulfill({ json: status })),
     );
     await summary(page, "Healthy", "3 nodes, leader n1");
+    status.service.pack_errors = [{ pack: "shop", file: "pay.toml", line: 7, message: "window too long" }];
+    await page.getByText("Pack shop has an error at pay.toml:7: window too long.").first().waitFor();
+    status.service.pack_errors = [];
     nodes[1] = member(2, "follower", { is_alive: false, is_caught_up: false });
     nodes[2] = member(3, "follower", { impediment: "clock", clock_offset_ms: 4100 });
     await summary(

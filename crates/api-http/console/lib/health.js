@@ -29,6 +29,7 @@ export function issuesOf(status) {
     status.service.scrub?.corruption &&
       critical("This node has corrupt data.", status.service.scrub.corruption),
     ...outageIssues(status),
+    ...status.service.pack_errors.map(packIssue),
     ...backupIssues(status.backup),
     ...importIssues(status.imports),
     ...exportIssues(exportsOf(status.exports)),
@@ -42,6 +43,13 @@ function outageIssues({ service, cluster }) {
   if (!service.outage || isExplained) return [];
   return [critical("No decisions are being made.", `Cause: ${service.outage}.`, "tollgate status")];
 }
+
+/** Reports an error in a deployed pack, which keeps running. */
+const packIssue = ({ pack, file, line, message }) =>
+  warning(
+    `Pack ${pack} has an error at ${file}:${line}${message ? `: ${message}` : ""}.`,
+    "Its rules may not work as written. Correct the pack and deploy it again.",
+  );
 
 function clusterIssues(cluster) {
   if (!cluster) return [];
