@@ -335,6 +335,35 @@ fn entries_and_delayed_rules_follow_the_time_of_a_backlog() {
 }
 
 #[test]
+fn backtest_of_an_exported_backlog_equals_its_decisions() {
+    let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
+    setup.send_rounds(now_ms() - HOUR_MS, 0..5, 5, false);
+    setup.server.restart();
+    setup.deploy(LASTING);
+    setup.assert_lasting_actions(5);
+
+    let directory = tempfile::tempdir().unwrap();
+    let [lake, pack] = ["lake", "shop"].map(|name| directory.path().join(name));
+    let export = format!("[[export]]\nname = 'lake'\nto = {lake:?}\nevery_ms = 50\npacks = ['shop']\n");
+    setup.server.change_config("[schema_registry]", &format!("{export}[schema_registry]"));
+    setup.server.kill();
+    setup.server.restart();
+
+    fs::create_dir(&pack).unwrap();
+    fs::write(pack.join("schema.sql"), SCHEMA).unwrap();
+    fs::write(pack.join("pay.toml"), LASTING).unwrap();
+    let backtest = || {
+        let mut command = setup.server.command(&["rules", "backtest", "--json"]);
+        let output = command.arg(&pack).arg("--events").arg(&lake).output().unwrap();
+        let result = serde_json::from_slice::<Json>(&output.stdout).ok()?["policies"][0].take();
+        Some(result).filter(|result| result["after"]["decisions"] == 25)
+    };
+
+    let result = wait::until(backtest).expect("the export is complete");
+    assert_eq!((&result["has_baseline"], &result["differing"]), (&json!(true), &json!(0)), "{result:#}");
+}
+
+#[test]
 fn expired_entries_of_a_backlog_leave_memory() {
     let mut setup = Setup::new(&[("pays", "policy = 'shop.pay'")]);
     let start_ms = now_ms() - 100 * HOUR_MS / 60;
