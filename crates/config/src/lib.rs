@@ -37,6 +37,7 @@ use import::ImportConfig;
 use schema_registry::SchemaRegistryConfig;
 use serde::{Deserialize, de};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use tollgate_sys::usage;
 use validation::require;
 
 /// The point at which a transaction is acknowledged.
@@ -179,7 +180,7 @@ pub struct Limits {
     pub connections: usize,
     /// Maximum number of connections per port from one remote address. 0 selects half of `connections`.
     pub connections_per_address: usize,
-    /// Limit on resident memory, excluding mapped files. 0 selects 80% of the machine's memory.
+    /// Limit on resident memory, excluding mapped files. 0 selects 80% of the machine's or cgroup's.
     #[serde(deserialize_with = "units::bytes")]
     pub memory_bytes: u64,
     /// Minimum free space on the data directory's file system.
@@ -498,7 +499,10 @@ impl Config {
     /// The result must be written to the configuration. The default of `partitions` is a constant, so that
     /// one file means the same on every machine.
     pub fn recommended_partitions(&self) -> u16 {
-        partitions_for(self.requested_executors())
+        // Empty partitions may take a quarter of the memory.
+        let limit_bytes = usage::memory_max(usage::usage(&self.data_dir), self.limits.memory_bytes);
+        let affordable = (limit_bytes / 4 / limits::EMPTY_PARTITION_BYTES).clamp(4, u16::MAX.into());
+        partitions_for(self.requested_executors()).min(1 << affordable.ilog2())
     }
 
     fn requested_executors(&self) -> usize {

@@ -134,6 +134,9 @@ pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
 /// Decompressed size of a Produce request after which its remaining batches are rejected.
 pub const KAFKA_REQUEST_PLAIN_BYTES_MAX: usize = KAFKA_FRAME_BYTES_MAX;
 
+/// The approximate memory of a partition without rows.
+pub const EMPTY_PARTITION_BYTES: u64 = 2 << 20;
+
 /// Memory limit for the calls and dead letters of one Produce request, regardless of the pool size.
 pub const KAFKA_REQUEST_DECODED_BYTES_MAX: usize = 1 << 30;
 

@@ -5,6 +5,7 @@ use crate::clock;
 use parking_lot::Mutex;
 use std::{
     fs,
+    path::Path,
     sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
@@ -74,11 +75,36 @@ pub fn machine_bytes() -> u64 {
 
 /// Returns the lowest memory limit of the process's cgroup and its ancestors.
 pub(crate) fn cgroup_memory_bytes() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let leaf = std::path::Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
-    let files = leaf.ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
-    let files = files.chain(["/sys/fs/cgroup/memory/memory.limit_in_bytes".to_string()]);
-    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+    lowest_cgroup_limit(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+}
+
+/// Returns the lowest limit under `mount` for the lines of `/proc/self/cgroup`.
+///
+/// A container may have its own cgroup mounted as the root, while the lines still show the host's path. The
+/// root is an ancestor of every path, so its limit is found in either case.
+fn lowest_cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
+        else {
+            continue;
+        };
+
+        // Version 2 names no controllers. It throttles a process above `memory.high` until it barely runs.
+        let (root, names): (_, &[&str]) = match controllers {
+            "" => (mount.to_path_buf(), &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (mount.join("memory"), &["memory.limit_in_bytes"])
+            }
+            _ => continue,
+        };
+
+        for ancestor in Path::new(group.trim_start_matches('/')).ancestors() {
+            files.extend(names.iter().map(|name| root.join(ancestor).join(name)));
+        }
+    }
+
+    files.into_iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
 }
 
 /// Returns the value of the field `name`, converted from KiB to bytes.
@@ -110,6 +136,33 @@ pub fn open_files() -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lowest_limit_is_found_in_both_cgroup_versions() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("memory.max", "max"),
+            ("pod/memory.max", "500"),
+            ("pod/app/memory.max", "700"),
+            ("unit/memory.high", "300"),
+            ("memory/memory.limit_in_bytes", "900"),
+            ("memory/unit/memory.limit_in_bytes", "200"),
+        ] {
+            let path = mount.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{limit}\n")).unwrap();
+        }
+
+        for (groups, expected) in [
+            ("0::/\n", None),
+            ("0::/pod/app\n", Some(500)),
+            ("0::/unit\n", Some(300)),
+            ("5:cpu,cpuacct:/\n4:memory:/unit\n0::/\n", Some(200)),
+            ("5:cpu:/unit\n4:memory:/docker/1a2b\n", Some(900)),
+        ] {
+            assert_eq!(lowest_cgroup_limit(groups, mount.path()), expected, "{groups}");
+        }
+    }
 
     #[test]
     fn proc_statistics_are_plausible() {

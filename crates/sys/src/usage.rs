@@ -14,7 +14,6 @@ pub struct Usage {
     /// Resident memory that is not backed by a file. Mapped files, such as the WAL read at startup, are
     /// excluded because the kernel can reclaim their pages.
     pub anonymous_bytes: u64,
-    pub machine_bytes: u64,
     pub disk_free_bytes: u64,
     /// Currently allocated heap memory.
     pub live_bytes: u64,
@@ -44,14 +43,12 @@ pub fn disk_resume_bytes(disk_free_min: u64) -> u64 {
 pub fn usage(data_dir: &Path) -> Usage {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
 
-    let machine_bytes = process::machine_bytes();
     Usage {
         anonymous_bytes: process::memory().anonymous_bytes,
-        machine_bytes,
         disk_free_bytes: disk_free_bytes(data_dir),
         live_bytes: HEAP.live.load(Relaxed) as u64,
         peak_bytes: HEAP.peak.load(Relaxed) as u64,
-        fatal_bytes: machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX)),
+        fatal_bytes: process::machine_bytes().min(CGROUP_BYTES.unwrap_or(u64::MAX)),
     }
 }
 
@@ -67,9 +64,9 @@ pub fn disk_free_bytes(path: &Path) -> u64 {
     if result == 0 { stats.f_bavail.saturating_mul(stats.f_frsize) } else { u64::MAX }
 }
 
-/// Returns the memory limit: `configured`, or 80% of the machine's memory if `configured` is 0.
+/// Returns the memory limit: `configured`, or if that is 0, 80% of the memory of the machine or cgroup.
 pub fn memory_max(usage: Usage, configured: u64) -> u64 {
-    if configured == 0 { usage.machine_bytes / 5 * 4 } else { configured }
+    if configured == 0 { usage.fatal_bytes / 5 * 4 } else { configured }
 }
 
 /// Returns how much memory may be prefaulted without exceeding three quarters of the limit.
@@ -142,7 +139,7 @@ mod tests {
     fn writes_are_rejected_before_memory_or_disk_runs_out() {
         let usage = |anonymous, free| Usage {
             anonymous_bytes: anonymous,
-            machine_bytes: 10 * GIB,
+            fatal_bytes: 10 * GIB,
             disk_free_bytes: free,
             ..Usage::default()
         };
@@ -172,7 +169,7 @@ mod tests {
         let usage = usage(Path::new("/"));
         assert!(
             usage.anonymous_bytes > 0
-                && usage.machine_bytes > usage.anonymous_bytes
+                && usage.fatal_bytes > usage.anonymous_bytes
                 && usage.disk_free_bytes > 0
         );
         assert!(usage.disk_free_bytes < u64::MAX);

@@ -57,7 +57,6 @@ data_dir = "/var/lib/tollgate/data"
 compiled_schemas = "auto"
 {{- end }}
 partitions = {{ int .Values.partitions }}
-limits.memory_bytes = "{{ div (mul .Values.memoryMiB 4) 5 }}MiB"
 listen.volt = "0.0.0.0:21212"
 listen.http = "0.0.0.0:8080"
 listen.kafka = "0.0.0.0:9092"

@@ -173,7 +173,7 @@ pub(super) fn settings(config: &Config) -> Vec<(String, String, String)> {
         setting(
             "limits.memory_bytes",
             config.limits.memory_bytes.to_string(),
-            "memory limit; 0 means 80% of system memory",
+            "memory limit; 0 means 80% of the memory of the machine or container",
         ),
         setting(
             "limits.disk_free_bytes",
