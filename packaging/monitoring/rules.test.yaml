@@ -108,6 +108,17 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_bulk_write_headroom_bytes{job="tollgate",instance="n1"}'
+        values: 20x9 0x20
+      - series: 'tollgate_memory_limit_bytes{job="tollgate",instance="n1"}'
+        values: 100x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateBulkMemoryShort",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_disk_free_bytes{job="tollgate",instance="n1"}'
         values: 6000000000x9 5000000000x20
     promql_expr_test:

@@ -106,6 +106,16 @@ groups:
             Writes are rejected at the limit. Find the largest tables with tollgate_table_bytes, then shorten
             their retention or raise limits.memory_bytes.
           runbook: "docs/operations/runbooks.md#tollgatememoryshort"
+      - alert: TollgateBulkMemoryShort
+        expr: tollgate_bulk_write_headroom_bytes / tollgate_memory_limit_bytes < 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has little or no memory left for bulk writes."
+          description: >-
+            Decisions continue, but large uploads and loads are rejected. Delete rows, list entries or unused
+            lists, or add memory.
+          runbook: "docs/operations/runbooks.md#tollgatebulkmemoryshort"
       - alert: TollgateDiskShort
         expr: tollgate_disk_free_bytes < 5 * 1024 * 1024 * 1024
         for: 5m

@@ -50,7 +50,7 @@ pub fn procedures() -> Vec<Procedure> {
         Procedure::new("@LoadSinglepartitionTable", single_parameters, Kind::Single { parameter: 0 }, single),
         Procedure::new("@LoadMultipartitionTable", multi_parameters, Kind::Multi, multi),
     ];
-    loaders.map(|loader| Procedure { takes_rows: true, ..loader }).into()
+    loaders.map(|loader| Procedure { takes_rows: true, ..loader.loading() }).into()
 }
 
 /// Converts the parameters of `@LoadSinglepartitionTable` to those of `@LoadMultipartitionTable` if a table

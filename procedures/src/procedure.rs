@@ -68,8 +68,10 @@ pub struct Procedure {
     pub read_only: bool,
     /// Whether the procedure is hidden from clients and callable only by the server.
     pub internal: bool,
-    /// Whether its writes free space, so that it may run while other writes are rejected for lack of space.
+    /// See [`Procedure::freeing_space`].
     pub frees_space: bool,
+    /// See [`Procedure::loading`].
+    pub loads_data: bool,
     /// Whether the procedure's work is bounded by the size of the request. Any call that runs too long is
     /// rolled back and retried outside its batch. A bounded call gets more time before that happens, because
     /// when it is slow, the cause is usually a busy machine rather than the call itself.
@@ -110,6 +112,7 @@ impl Procedure {
             read_only: false,
             internal: false,
             frees_space: false,
+            loads_data: false,
             is_bounded: false,
             reads_tables: Vec::new(),
             reads_strings: false,
@@ -287,7 +290,15 @@ impl Procedure {
         self
     }
 
-    /// Declares that the procedure frees space, so it may run when the server is full.
+    /// Declares that the procedure stores a client's data without deciding anything. Its writes are then
+    /// rejected before memory is full, so that decisions continue.
+    pub fn loading(mut self) -> Procedure {
+        self.loads_data = true;
+        self
+    }
+
+    /// Lets the procedure write on a full node, because space is freed later as a result, as when an export
+    /// records its progress. A transaction that itself leaves the tables smaller needs no declaration.
     pub fn freeing_space(mut self) -> Procedure {
         self.frees_space = true;
         self

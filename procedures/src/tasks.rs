@@ -143,8 +143,8 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
     [
         in_partition(tasks.clone(), |ReadTaskInPartition { number }| number).read_only().bounded(),
         everywhere(tasks.clone(), |ReadTaskEverywhere { number }| number).read_only().bounded(),
-        in_partition(tasks.clone(), |RunTaskInPartition { number }| number),
-        everywhere(tasks.clone(), |RunTaskEverywhere { number }| number),
+        in_partition(tasks.clone(), |RunTaskInPartition { number }| number).loading(),
+        everywhere(tasks.clone(), |RunTaskEverywhere { number }| number).loading(),
         // Allow this on a full node. Schema changes that need more space are rejected earlier, during
         // planning.
         everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded().freeing_space(),

@@ -174,6 +174,7 @@ fn reasons(health: &Health) -> Vec<String> {
         health.progress_problem.clone(),
         health.corruption.clone(),
         health.writes_refused.as_ref().map(|reason| format!("writes are rejected: {reason}")),
+        health.memory_warning.clone(),
         health.clock_warning.clone(),
         is_follower.then(|| "this node is not the leader (see `tollgate cluster status`)".to_string()),
     ];

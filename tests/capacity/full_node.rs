@@ -8,7 +8,7 @@ use crate::support::{
 use serde_json::json;
 
 const BALLAST: &str = "
-    CREATE TABLE ballast (id INT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(5000 BYTES), PRIMARY KEY (id))
+    CREATE TABLE ballast (id INT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(30000 BYTES), PRIMARY KEY (id))
         USING TTL 9 DAYS ON COLUMN at;
     PARTITION TABLE ballast ON COLUMN id;
     CREATE TABLE notes (id INT NOT NULL, PRIMARY KEY (id));
@@ -27,10 +27,33 @@ fn note(server: &Server, verb: &str, id: u32) -> u16 {
     http::post_with(server.http, &path, &headers, &body.to_string()).unwrap().status
 }
 
+/// Fills the memory, and returns the number of rows. Only small calls of a procedure may use its last part.
+fn fill(server: &Server) -> u32 {
+    let steps = (0..).take_while(|step| add_ballast(server, *step).status == 200).count() as u32;
+
+    let create = "CREATE PROCEDURE Fill PARTITION ON TABLE ballast COLUMN id
+        AS INSERT INTO ballast VALUES (?, NOW, REPEAT('x', 30000))";
+    assert_eq!(server.http_sql(create).status, 200);
+
+    let mut rows = steps * 250;
+    let call =
+        |id: &u32| server.post("/api/v1/procedures/Fill", &json!({ "parameters": [id] })).status == 200;
+    wait::until_true(|| {
+        rows += (rows..).take_while(call).count() as u32;
+        note(server, "insert", 1000 + rows) == 503
+    })
+    .expect("the limit is reached");
+
+    assert_eq!(server.http_sql("DROP PROCEDURE Fill").status, 200);
+    rows
+}
+
 #[test]
 fn out_of_memory_node_serves_retries_and_recovers() {
     for remedy in [
         "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",
+        "UPDATE ballast SET text = NULL",
+        "TRUNCATE TABLE ballast",
         "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
         "ALTER TABLE ballast SET TIERED",
         "DROP TABLE ballast",
@@ -39,17 +62,11 @@ fn out_of_memory_node_serves_retries_and_recovers() {
             Server::with(&Settings { sections: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
         assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
 
-        let mut step = 0;
-        wait::until_true(|| {
-            step += 1;
-            let is_full = add_ballast(&server, step).body.contains("writes_refused");
-            is_full && note(&server, "insert", 1000 + step) == 503
-        })
-        .expect("the limit is reached");
+        let rows = fill(&server);
         assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
 
         // The size of a transaction is limited, so rows are deleted in batches.
-        let batches = if remedy.starts_with("DELETE") { (step * 250).div_ceil(2000) } else { 1 };
+        let batches = if remedy.starts_with("DELETE") { rows.div_ceil(2000) } else { 1 };
         for _ in 0..batches {
             let reply = server.http_sql(remedy);
             assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
@@ -57,6 +74,25 @@ fn out_of_memory_node_serves_retries_and_recovers() {
 
         wait::until_true(|| note(&server, "insert", 2) == 200).expect(remedy);
     }
+}
+
+#[test]
+fn table_too_large_to_copy_still_gets_a_ttl() {
+    let server =
+        Server::with(&Settings { sections: "[limits]\nmemory_bytes = '160MiB'", ..Settings::default() });
+    let create = "CREATE TABLE big (id INT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(999 BYTES));
+        PARTITION TABLE big ON COLUMN id";
+    assert_eq!(server.http_sql(create).status, 200);
+
+    let insert = "INSERT INTO big SELECT g, NOW, REPEAT('x', 900) FROM GENERATE_SERIES(1, 2000) AS s(g)";
+    let is_refused = |sql| server.http_sql(sql).body.contains("reserved for decisions");
+    let is_low = || http::get(server.http, "/api/v1/health").unwrap().json()["memory_warning"].is_string();
+    wait::until_true(|| is_refused(insert) && is_low()).expect("the reserve is reached");
+    assert!(is_refused("CREATE INDEX by_id ON big (id)"));
+
+    let reply = server.http_sql("ALTER TABLE big ADD USING TTL 1 SECONDS ON COLUMN at");
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    wait::until_true(|| server.http_sql(insert).status == 200).expect("the rows expire");
 }
 
 #[test]

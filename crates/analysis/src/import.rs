@@ -229,6 +229,7 @@ pub(crate) fn procedure(policies: &Policies) -> Procedure {
     let routed = policies.clone();
     let policies = policies.clone();
     Procedure::system_multi(move |tx, call| import(&policies, tx, call))
+        .loading()
         .with_footprint(move |ring, parameters| footprint(&routed, ring, parameters))
 }
 

@@ -35,6 +35,8 @@ pub struct Health {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_refused: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_warning: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_warning: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
@@ -121,6 +123,7 @@ async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Js
         uptime_s: service.uptime_s,
         partitions: service.partitions,
         writes_refused: service.writes_refused,
+        memory_warning: service.memory_warning,
         clock_warning: service.clock.warning(),
         recovery: None,
         long_calls: service.long_calls,
@@ -151,6 +154,7 @@ pub(crate) async fn show_recovering(
         uptime_s: progress.started.elapsed().as_secs(),
         partitions: Vec::new(),
         writes_refused: None,
+        memory_warning: None,
         clock_warning: None,
         recovery: Some(Recovery { applied_bytes, total_bytes }),
         long_calls: Vec::new(),

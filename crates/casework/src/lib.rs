@@ -36,7 +36,7 @@ fn policy_procedures(policies: &Policies, event_readers: &EventReaders) -> Vec<P
     let mut procedures = vec![
         with_policies(policies, reviews::list).read_only(),
         with_footprint(policies, reviews::update, reviews::footprint),
-        Procedure::system_multi(entities::lists::change),
+        Procedure::system_multi(entities::lists::change).loading(),
     ];
 
     procedures.extend(cases::procedures(policies));

@@ -81,18 +81,12 @@ pub struct Batch {
     pub received_us: u64,
     pub bytes: Bytes,
     pub calls: Vec<Call>,
-    /// The resource shortage at the time of admission, if any. The calls may then read, delete and return
-    /// stored replies; one that tries to insert or update is rolled back.
+    /// The resource shortage at the time of admission, if any. The calls may then read, free space and
+    /// return stored replies. One that writes without leaving the tables smaller is rolled back.
     pub shortage: Option<Arc<str>>,
 }
 
 impl Batch {
-    /// Returns whether calls of the procedure are restricted by [`Batch::shortage`].
-    #[inline]
-    pub(crate) fn allows_only_deletes(&self, registered: &RegisteredProcedure) -> bool {
-        self.shortage.is_some() && !registered.procedure.frees_space
-    }
-
     /// Returns a call's encoded parameter set.
     #[inline]
     pub fn parameters(&self, call: &Call) -> &[u8] {

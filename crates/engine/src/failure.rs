@@ -30,7 +30,7 @@ pub enum FailureKind {
     KeyReused,
     /// The call was not executed and can be retried later or on another node.
     Unavailable,
-    /// The call tried to insert or update while the node was low on memory or disk space.
+    /// The call tried to add data while the node was low on memory or disk space.
     NoSpace,
     /// The node lost contact with a quorum before it learned whether the call had committed.
     OutcomeUnknown,
@@ -76,8 +76,13 @@ impl Failure {
 
     /// Creates the failure of a write that is rejected because of `shortage`.
     pub fn no_space(shortage: &str) -> Failure {
-        let remedy = "delete rows, shorten a TTL, drop an unused table or add capacity";
+        let remedy = "delete rows or list entries, shorten a TTL, drop an unused table or add capacity";
         Failure::new(FailureKind::NoSpace, format!("writes are temporarily rejected: {shortage}; {remedy}"))
+    }
+
+    /// Creates the failure of a write that does not fit in the [memory budget](crate::memory_budget).
+    pub fn memory_reserved() -> Failure {
+        Failure::no_space("the data does not fit in memory, the rest of which is reserved for decisions")
     }
 
     /// Creates the failure of a transaction whose effects could fill the disk.

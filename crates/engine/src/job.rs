@@ -3,6 +3,7 @@
 
 mod deduplication;
 mod forwarded;
+mod growth;
 mod ingest;
 mod transaction;
 mod windows;
@@ -16,6 +17,7 @@ use crate::{
     ingest_batch::IngestReader,
     limits,
     long_calls::ShortProcedures,
+    memory_budget::MemoryBudget,
     partition::{CallOutcome, FatalError, Partition},
     prefetch::{Prefetcher, UpcomingCall},
     queue::EntryId,
@@ -143,6 +145,7 @@ pub struct Job {
     short_procedures: Option<Arc<ShortProcedures>>,
     /// The bytes that transactions may still add to the log.
     log_budget: Option<Arc<AtomicU64>>,
+    memory_budget: Arc<MemoryBudget>,
     scope: Scope,
     /// A stack with one savepoint per partition for the call, and another for an ingest record.
     savepoints: Vec<Savepoint>,
@@ -172,6 +175,7 @@ impl Job {
             stopwatch: None,
             short_procedures: None,
             log_budget: None,
+            memory_budget: Arc::default(),
             scope: Scope::default(),
             savepoints: Vec::new(),
             statistics: PendingStatistics::default(),
@@ -187,6 +191,11 @@ impl Job {
     /// Makes the job roll back transactions that could fill the disk. The caller replenishes `bytes`.
     pub fn with_log_budget(self, bytes: Arc<AtomicU64>) -> Job {
         Job { log_budget: Some(bytes), ..self }
+    }
+
+    /// Makes the job roll back writes that would take the memory that decisions need.
+    pub fn with_memory_budget(self, memory_budget: Arc<MemoryBudget>) -> Job {
+        Job { memory_budget, ..self }
     }
 
     /// Returns the tracker of the running call, for the watchdog. Each long call has a new one.

@@ -22,6 +22,7 @@ pub mod ingest_batch;
 pub mod job;
 pub mod limits;
 pub mod long_calls;
+pub mod memory_budget;
 pub mod partition;
 mod prefetch;
 mod queue;

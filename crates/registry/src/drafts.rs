@@ -67,8 +67,8 @@ pub(crate) fn procedures() -> [Procedure; 4] {
     [
         Procedure::system(list).read_only(),
         Procedure::system(read).read_only(),
-        Procedure::system(write),
-        Procedure::system(delete).freeing_space(),
+        Procedure::system(write).loading(),
+        Procedure::system(delete),
     ]
 }
 

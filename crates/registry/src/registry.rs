@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -47,6 +47,7 @@ use tollgate_rules::{
     masking::{self, MaskContext},
     model_store::ModelSet,
     runtime::callee::SharedTokenKey,
+    tiering,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
@@ -136,6 +137,17 @@ enum Origin {
     Retired,
 }
 
+/// The claim that a procedure's writes have on scarce memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteClass {
+    /// Rules, and the system procedures that keep them running. They may use all memory.
+    Decision,
+    /// A stored procedure, which may decide too. It may use all memory unless a call adds much data.
+    Procedure,
+    /// A write that only stores a client's data.
+    Load,
+}
+
 /// A procedure derived from the catalog, with its origin and its [`RegisteredProcedure::policy`].
 type Derived = (Arc<Procedure>, Origin, Option<Arc<Policy>>);
 
@@ -150,6 +162,20 @@ impl RegisteredProcedure {
                 [RunTaskInPartition::NAME, RunTaskEverywhere::NAME].contains(&self.procedure.name.as_str())
             }
             _ => self.callees.is_empty(),
+        }
+    }
+
+    #[inline]
+    pub fn write_class(&self) -> WriteClass {
+        let procedure = &self.procedure;
+        match self.origin {
+            _ if procedure.loads_data => WriteClass::Load,
+            Origin::Table => WriteClass::Load,
+            Origin::Pack => WriteClass::Decision,
+            _ if procedure.internal || !self.callees.is_empty() || !procedure.linked_policies.is_empty() => {
+                WriteClass::Decision
+            }
+            _ => WriteClass::Procedure,
         }
     }
 
@@ -319,6 +345,7 @@ pub struct Registry {
     pack_warnings: Vec<String>,
     pack_faults: Vec<PackFault>,
     lacks_compiled_schemas: bool,
+    movable_tables: OnceLock<Arc<[bool]>>,
 }
 
 impl Registry {
@@ -374,6 +401,7 @@ impl Registry {
             pack_warnings: Vec::new(),
             pack_faults: Vec::new(),
             lacks_compiled_schemas: false,
+            movable_tables: OnceLock::new(),
         }
     }
 
@@ -694,6 +722,17 @@ impl Registry {
     /// Loads the models of the recovered partition 0, so that no transaction has to parse them.
     pub fn with_models_of(self, store: &Store) -> Registry {
         Registry { models: crate::stored_models::load(store), ..self }
+    }
+
+    /// Returns, for each table and stream, whether its rows move to disk when memory is low.
+    pub fn movable_tables(&self) -> &Arc<[bool]> {
+        self.movable_tables.get_or_init(|| {
+            let tiered = tiering::tiered_when_low(&self.catalog, &self.policies);
+            (0..)
+                .zip(&self.catalog.tables)
+                .map(|(id, table)| table.is_stream() || tiered.contains(&id))
+                .collect()
+        })
     }
 
     fn with_tables(&self, catalog: Arc<Catalog>) -> Registry {

@@ -109,10 +109,10 @@ system_call! {
 pub(crate) fn procedures() -> [Procedure; 8] {
     [
         Procedure::system(begin),
-        Procedure::system(append),
+        Procedure::system(append).loading(),
         Procedure::system(mark_verified),
         Procedure::system(|tx, ModelRetain { sha256 }| retain(tx, &sha256)),
-        Procedure::system(shrink).freeing_space(),
+        Procedure::system(shrink),
         Procedure::system(read).read_only(),
         Procedure::system(|tx, ModelList {}| Ok(list(tx.store()))).read_only(),
         Procedure::system(|tx, OldestDecision {}| Ok(oldest_decision_us(tx.store()))).read_only(),

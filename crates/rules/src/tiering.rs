@@ -44,6 +44,14 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     tables
 }
 
+/// Like [`tiered_tables`], for a node that is low on memory. Its system tables move even if nothing else
+/// does, because users cannot free them, and removing a list entry adds a row to one of them.
+pub fn tiered_when_low(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
+    let declared =
+        (0..).zip(&catalog.tables).filter(|(id, table)| table.tiered && !catalog.is_replicated(*id));
+    declared.map(|(id, _)| id).chain(tiered_tables(catalog, policies)).collect()
+}
+
 /// Returns the tables that a policy moves to disk.
 fn tables_of(policy: &Policy) -> BTreeSet<TableId> {
     if policy.event.is_in_memory { BTreeSet::new() } else { growing_tables(policy) }

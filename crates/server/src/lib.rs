@@ -304,14 +304,27 @@ fn configure_process(config: &Config) {
     open_files::raise_for_connections(config.limits.connections, config.extra_files_per_port());
     open_files::restrict_umask();
 
-    let limit_bytes = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
+    let usage = usage::usage(&config.data_dir);
+    let limit_bytes = usage::memory_max(usage, config.limits.memory_bytes);
     allocator::adapt_to_limit(limit_bytes);
-    if limit_bytes < MEMORY_LIMIT_BYTES_MIN {
+
+    let partition_bytes = u64::from(config.partitions) * limits::EMPTY_PARTITION_BYTES;
+    let needed_bytes = MEMORY_LIMIT_BYTES_MIN.max(2 * partition_bytes);
+    if limit_bytes < needed_bytes {
         tracing::warn!(
-            "the memory limit is {} MiB, and the server needs about 60 MiB without any data, so it may reject \
-             all writes; raise limits.memory_bytes to at least {} MiB",
+            "the memory limit is {} MiB, which a server with {} partitions may fill without any data; raise \
+             limits.memory_bytes to at least {} MiB",
             limit_bytes >> 20,
-            MEMORY_LIMIT_BYTES_MIN >> 20
+            config.partitions,
+            needed_bytes >> 20
+        );
+    }
+
+    if (1..limit_bytes).contains(&usage.fatal_bytes) {
+        tracing::warn!(
+            "limits.memory_bytes exceeds the {} MiB of the machine or container, so the kernel may kill the \
+             server; remove the setting",
+            usage.fatal_bytes >> 20
         );
     }
 }
@@ -430,6 +443,8 @@ async fn wait_for_leadership(core: &Core) -> Result<()> {
 
 /// Configures the allocator and prefaults `memory.ready_bytes`, as far as the memory limit allows.
 fn prepare_memory(config: &Config) {
+    // The buffers of recovery would otherwise stay resident for the whole purge delay.
+    allocator::purge();
     allocator::set_purge_delay(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
     let available = usage::prefault_bytes_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
     let bytes = config.memory.ready_bytes.min(available);
@@ -578,9 +593,14 @@ fn check_cell(core: &Core, registry: &Registry, partitions: &[Partition]) -> Res
 
 fn snapshot_source(core: &Core, writer: &LogWriter, space: Arc<DiskSpace>) -> SnapshotSource {
     let router = core.router.clone();
+    let has_been_low = std::cell::Cell::new(false);
     let tiered_tables = move || {
+        // Selected rows count as free memory, so the selection must outlast the condition that caused it.
+        has_been_low.update(|was_low| was_low || router.memory_budget().is_low());
+        let select = if has_been_low.get() { tiering::tiered_when_low } else { tiering::tiered_tables };
+
         let registry = router.registry();
-        tiering::tiered_tables(registry.catalog(), registry.policies())
+        select(registry.catalog(), registry.policies())
     };
 
     SnapshotSource {
@@ -756,10 +776,17 @@ fn check_usage(
         tokio::task::spawn_blocking(allocator::purge);
     }
 
+    // The disk tier gives way to other data, unless writes have outrun its flushes.
+    let tier = *core.board.disk_tier.lock();
+    let tier_bytes = tier.unflushed_bytes + tier.cache_bytes;
+    let free_bytes = limit.checked_sub(usage.used_bytes(limit)).map_or(0, |unused| unused + tier_bytes);
+    if limit > 0 {
+        core.router.memory_budget().update(limit, free_bytes);
+    }
+
     // A flush needs memory before it frees any. Backpressure already delays writes at that point, so a brief
     // excess is tolerated while the disk tier holds more than its minimum.
-    let tier = *core.board.disk_tier.lock();
-    let reclaimable = (tier.unflushed_bytes + tier.cache_bytes).saturating_sub(limit / 10);
+    let reclaimable = tier_bytes.saturating_sub(limit / 10);
     let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
 
     let (disk_free_bytes, disk_bytes_min) = space.free_and_minimum_bytes();

@@ -3,10 +3,10 @@
 use crate::{
     EffectError, Malformed, Store,
     effect::{self, Effect},
+    parse_shared_catalog,
     prefetch::RowPrefetch,
 };
-use std::sync::Arc;
-use tollgate_schema::{ddl, row::RowRef};
+use tollgate_schema::row::RowRef;
 
 /// Number of effects whose rows are prefetched together. A typical call produces two effects.
 const BATCH_EFFECTS: usize = 2 * RowPrefetch::KEYS;
@@ -52,8 +52,8 @@ impl Store {
             if let Some((timestamp_us, ddl, after)) = effect::split_catalog(rest).map_err(malformed)? {
                 // The preceding effects were encoded with the old catalog.
                 self.apply_batch(&mut batch)?;
-                let catalog = ddl::parse(ddl).map_err(|_| malformed(Malformed::Catalog))?;
-                self.change_catalog(&Arc::new(catalog), timestamp_us)
+                let catalog = parse_shared_catalog(ddl).map_err(|_| malformed(Malformed::Catalog))?;
+                self.change_catalog(&catalog, timestamp_us)
                     .map_err(|error| EffectError::CatalogChange { offset, error })?;
                 rest = after;
                 continue;

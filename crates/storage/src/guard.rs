@@ -25,7 +25,6 @@ pub enum Scope {
 pub(crate) struct Guard {
     local: Option<LocalPartition>,
     scope: Option<Scope>,
-    only_deletes: bool,
     is_validated: bool,
     requires_local_keys: bool,
     /// The first violation since the guard was enabled.
@@ -74,12 +73,6 @@ impl Store {
         self.guard.scope = Some(scope);
     }
 
-    /// If `is_on`, inserts and updates fail with [`WriteError::NoSpace`] until [`Store::unguard`].
-    #[inline]
-    pub fn allow_only_deletes(&mut self, is_on: bool) {
-        self.guard.only_deletes = is_on;
-    }
-
     /// If `is_on`, writes skip their tables' constraints until [`Store::unguard`], because the caller has
     /// checked the rows in advance.
     pub fn assume_validated(&mut self, is_on: bool) {
@@ -114,12 +107,6 @@ impl Store {
         }
     }
 
-    /// Checks that the transaction may insert or update.
-    #[inline]
-    pub(crate) fn guard_space(&mut self) -> Result<(), WriteError> {
-        if self.guard.only_deletes { self.reject(WriteError::NoSpace) } else { Ok(()) }
-    }
-
     /// Narrows the scope for a single-partition procedure nested in a multi-partition transaction. Returns
     /// the previous scope.
     pub fn narrow_guard(&mut self) -> Option<Scope> {
@@ -133,7 +120,7 @@ impl Store {
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
         self.guard.scope = None;
-        self.guard.only_deletes = false;
+        self.growth.limit = None;
         self.guard.is_validated = false;
         self.guard.requires_local_keys = false;
         self.guard.first_error.take()
@@ -225,7 +212,7 @@ impl Store {
     }
 
     #[cold]
-    fn reject(&mut self, error: WriteError) -> Result<(), WriteError> {
+    pub(crate) fn reject(&mut self, error: WriteError) -> Result<(), WriteError> {
         // Remember the violation, because the procedure may ignore the error (invariant 23).
         self.guard.first_error.get_or_insert(error);
         Err(error)

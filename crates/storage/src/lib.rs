@@ -25,6 +25,7 @@ mod exact_sum;
 mod expiry;
 mod expression_key;
 mod free_slots;
+mod growth;
 mod guard;
 mod hashed_rows;
 mod history;
@@ -51,6 +52,7 @@ mod rows;
 mod runs;
 mod section;
 mod shape;
+mod shared_catalogs;
 mod slices;
 mod stream;
 mod summaries;
@@ -77,12 +79,14 @@ pub use copies::{BackfillStep, DeliveryError, backfill_copy, deliver_copies, pos
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
 pub use expiry::{Expired, expire};
+pub use growth::{Growth, GrowthLimit};
 pub use guard::Scope;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
 pub use prefetch::{Extent, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
 pub use read_snapshot::ReadSnapshot;
+pub use shared_catalogs::parse_shared_catalog;
 pub use slices::{HistorySlice, SliceCursor};
 pub use stream::{PendingSlice, StreamSlice};
 pub use summary_window::{NoSummary, Summary, set_summary_capacity};
@@ -113,6 +117,7 @@ pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Res
 pub struct Savepoint {
     undo_position: u64,
     effects_position: u64,
+    growth: Growth,
 }
 
 /// The reason a write was rejected. A rejected write changes nothing.
@@ -152,8 +157,8 @@ pub enum WriteError {
     /// A transaction wrote to a replicated table without [reclaiming](replicated::reclaim) it.
     #[error("table {table} is replicated: only multi-partition procedures can write to it")]
     Replicated { table: TableId },
-    /// The transaction [may only delete](Store::allow_only_deletes).
-    #[error("the node is low on memory or disk space and accepts only deletes")]
+    /// The transaction [adds too much](Store::limit_growth).
+    #[error("the node is low on memory or disk space")]
     NoSpace,
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     History, RowCow, RowId, Savepoint,
     catalog_change::{EarlierCatalog, StoredTable},
+    growth::GrowthMeter,
     guard::Guard,
     index::{EntryRange, Index},
     keying::Keying,
@@ -51,6 +52,7 @@ pub struct Store {
     /// Whether writes record undo and effects. This is false during replay and rollback.
     pub(crate) is_recording: bool,
     pub(crate) guard: Guard,
+    pub(crate) growth: GrowthMeter,
     pub(crate) validator_compiler: Option<crate::ValidatorCompiler>,
     /// The constraints that are being added, each of which has seen every write since it was registered.
     pub(crate) pending_validations: Vec<std::sync::Weak<crate::validation::TableValidation>>,
@@ -98,6 +100,7 @@ impl Store {
             catalog_changes: 0,
             replaced: Vec::new(),
             fingerprint: OnceLock::new(),
+            growth: GrowthMeter::default(),
             effects: Vec::new(),
             effects_base: 0,
             is_recording: true,
@@ -341,6 +344,7 @@ impl Store {
         Savepoint {
             undo_position: self.undo.end(),
             effects_position: self.effects_base + self.effects.len() as u64,
+            growth: self.growth.counted,
         }
     }
 

@@ -13,6 +13,7 @@ impl Store {
     pub fn rollback_to(&mut self, mark: Savepoint) {
         assert!(mark.undo_position >= self.undo.start(), "cannot roll back committed changes");
         self.undo_to(mark.undo_position);
+        self.growth.counted = mark.growth;
         // If the savepoint's effects were already taken, all pending effects are newer than it.
         self.effects.truncate(mark.effects_position.saturating_sub(self.effects_base) as usize);
     }

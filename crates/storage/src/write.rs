@@ -61,6 +61,7 @@ impl Store {
             }
 
             Effect::Put { table, row }.push(&mut self.effects);
+            self.count_growth(table, None, Some(row));
             self.queue_copy_change(table, None, Some(row));
             self.track_row(table, row, false);
         }
@@ -94,6 +95,7 @@ impl Store {
             }
 
             self.track_row(table, row, false);
+            self.count_growth(table, Some(old.as_ref()), Some(row));
             self.queue_copy_change(table, Some(old.as_ref()), Some(row));
             self.track_edit(table);
         }
@@ -155,6 +157,9 @@ impl Store {
         }
 
         target.overwrite_fixed(id.0, fixed);
+
+        let same_size = Some(RowRef { fixed, tail: &[] });
+        self.count_growth(table, same_size, same_size);
         Ok(())
     }
 
@@ -172,6 +177,7 @@ impl Store {
         if self.is_recording {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
             self.push_delete(table, old.as_ref());
+            self.count_growth(table, Some(old.as_ref()), None);
             self.queue_copy_change(table, Some(old.as_ref()), None);
             self.track_row(table, old.as_ref(), true);
             self.track_edit(table);
@@ -224,6 +230,7 @@ impl Store {
         let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row)?;
         if is_found && self.is_recording {
             Effect::DeleteEqual { table, row }.push(&mut self.effects);
+            self.count_growth(table, Some(row), None);
             self.queue_copy_change(table, Some(row), None);
             self.track_row(table, row, true);
             self.track_edit(table);
@@ -296,6 +303,7 @@ impl Store {
         if self.is_recording {
             self.undo.push(Inverse::Pop, stream, &[]);
             Effect::Append { table: stream, timestamp_us, row }.push(&mut self.effects);
+            self.count_growth(stream, None, Some(row));
         }
         Ok(offset)
     }

@@ -154,8 +154,8 @@ pub(super) fn procedures() -> Vec<Procedure> {
         Procedure::system(delete_offset),
         Procedure::system(list).read_only(),
         Procedure::system(all_offsets).read_only(),
-        Procedure::system(expire).freeing_space(),
-        Procedure::system(delete_topic).freeing_space(),
+        Procedure::system(expire),
+        Procedure::system(delete_topic),
     ]
 }
 

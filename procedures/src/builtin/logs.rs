@@ -153,12 +153,12 @@ message! {
 
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::system(append_once),
+        Procedure::system(append_once).loading(),
         Procedure::system(read).read_only(),
         Procedure::system(find).read_only(),
         Procedure::system(trim).freeing_space(),
         Procedure::system(replace).freeing_space(),
-        Procedure::system(drop_topic).freeing_space(),
+        Procedure::system(drop_topic),
         Procedure::system(sizes).read_only(),
     ]
 }

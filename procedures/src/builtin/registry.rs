@@ -38,7 +38,7 @@ message! {
 }
 
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::system(append), Procedure::system(list).read_only()]
+    vec![Procedure::system(append).loading(), Procedure::system(list).read_only()]
 }
 
 fn append(tx: &mut Tx<'_>, SchemaAppend { number, change }: SchemaAppend) -> Result<(), Abort> {

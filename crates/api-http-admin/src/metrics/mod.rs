@@ -92,6 +92,8 @@ fn render(
 
     out.gauge("tollgate_writes_refused", "1 while writes are rejected because memory or disk space is low.")
         .value(u8::from(status.service.writes_refused.is_some()));
+    out.gauge("tollgate_bulk_write_headroom_bytes", "Memory that bulk writes may still take.")
+        .value(status.service.bulk_write_bytes);
     out.gauge(
         "tollgate_clock_jump_seconds",
         "System time minus node time. Expiry is suspended unless it is 0.",

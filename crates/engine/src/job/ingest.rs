@@ -262,7 +262,10 @@ impl Job {
         let (letter, outcome) = match result {
             Ok(decision) => (None, CallOutcome::Committed(decision)),
             // The record is not at fault.
-            Err(error @ (Rollback::Restart(_) | Rollback::Abort(Abort::Unavailable(_)))) => {
+            Err(
+                error @ (Rollback::Restart(_)
+                | Rollback::Abort(Abort::Unavailable(_) | Abort::Write(WriteError::NoSpace))),
+            ) => {
                 return Err(error);
             }
             Err(Rollback::Abort(abort) | Rollback::Limit(abort)) => {

@@ -146,8 +146,9 @@ impl Job {
             Rollback::Restart(restart) => return Err(restart),
         };
 
-        if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &request.batch.shortage) {
-            failure = Failure::no_space(shortage);
+        if failure.kind == FailureKind::NoSpace {
+            failure =
+                request.batch.shortage.as_deref().map_or_else(Failure::memory_reserved, Failure::no_space);
         }
 
         if let Some(key) = request.key
@@ -275,7 +276,7 @@ impl Job {
         request: &Request<'_>,
         parameters: &[u8],
     ) -> Result<(u16, Option<String>, Decision), Rollback> {
-        let Request { registered, batch, scope, .. } = *request;
+        let Request { registered, scope, .. } = *request;
         if let Some(mismatch) = &registered.mismatch {
             return Err(Abort::Unavailable(mismatch.to_string()).into());
         }
@@ -291,10 +292,10 @@ impl Job {
 
         let time_us = self.next_timestamp_us(scope, request.now_us);
         let is_all = self.is_all(scope);
+        let growth_start = self.limit_growth(request);
         let guard = |store: &mut Store, scope| {
             store.guard(scope);
             store.allow_window_wait(request.now_us);
-            store.allow_only_deletes(batch.allows_only_deletes(registered));
         };
 
         let mut results = Results::new(&mut self.replies.bytes);
@@ -390,6 +391,10 @@ impl Job {
         if let Some(error) = violation {
             return Err(Abort::Write(error).into());
         }
+        if growth_start.is_some_and(|start| !self.accepts_growth(request, start)) {
+            return Err(Abort::Write(WriteError::NoSpace).into());
+        }
+
         if has_copy_changes {
             self.deliver_copies(request)?;
         }

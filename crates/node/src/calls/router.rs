@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tollgate_config::limits;
 use tollgate_engine::{
     call::{Batch, Call, PartitionId, Target},
+    memory_budget::MemoryBudget,
     submission::Submission,
 };
 use tollgate_procedures::{
@@ -193,6 +194,11 @@ impl CallRouter {
     pub fn shortage(&self) -> Option<Arc<str>> {
         // The flag keeps the lock off the hot path.
         if self.is_refusing() { self.writes_refused.read().as_deref().map(Arc::from) } else { None }
+    }
+
+    /// Returns the memory that writes other than decisions may still take.
+    pub fn memory_budget(&self) -> &MemoryBudget {
+        self.executors.memory_budget()
     }
 
     /// Starts rejecting writes with `reason`, or stops doing so if it is `None`.

@@ -638,7 +638,7 @@ struct Plan {
     next: Arc<Registry>,
     /// Whether large tables are rebuilt ahead of the transaction. Their old copies must be freed afterward.
     is_prepared: bool,
-    /// Whether the change ends a shortage that already rejects writes. It may block calls without limit.
+    /// Whether the change frees space that is too short for a copy. It may block calls without limit.
     is_remedy: bool,
     warnings: Vec<String>,
 }
@@ -700,14 +700,22 @@ impl Planner {
             }
         }
 
+        let copy_bytes = self.copy_bytes(next.catalog());
+        let available_bytes = self.router.memory_budget().bulk_bytes();
+
         // A new TTL is a remedy for a shortage. Its index is then built in place, without copying the table.
-        let is_remedy =
-            self.router.shortage().is_some() && changes_only_ttls(self.registry.catalog(), next.catalog());
+        let is_short = self.router.shortage().is_some() || copy_bytes > available_bytes;
+        let is_remedy = is_short && changes_only_ttls(self.registry.catalog(), next.catalog());
         let is_prepared = !is_remedy && change.begin_preparation(self.partitions);
         // Other changes stay possible during a shortage, because dropping a table is a remedy for it.
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
         }
+        // Copying a large table is a bulk write.
+        if is_prepared && copy_bytes >= available_bytes {
+            return Err(CallError::Failed(Failure::memory_reserved()).into());
+        }
+
         if change.needs_snapshots() {
             self.prepare(&mut change)?;
             // A flush may have moved the prepared rows to disk in the meantime.
@@ -715,6 +723,22 @@ impl Planner {
         }
 
         Ok(Plan { change, next, is_prepared, is_remedy, warnings })
+    }
+
+    /// Returns the memory of the tables that a change to `next` may copy.
+    fn copy_bytes(&self, next: &Catalog) -> u64 {
+        // Constraints are checked without a copy.
+        let pairs = self.registry.catalog().tables.iter().zip(&next.tables);
+        let is_changed = Vec::from_iter(
+            pairs.map(|(old, new)| *new != TableDef { checks: new.checks.clone(), ..old.clone() }),
+        );
+
+        let partitions = self.board.partitions();
+        let tables = partitions.iter().flat_map(|partition| &partition.memory);
+        tables
+            .filter(|table| is_changed.get(usize::from(table.table)) == Some(&true))
+            .map(|table| (table.copied_bytes() + table.index_bytes).saturating_sub(table.reusable_bytes))
+            .sum()
     }
 
     /// Copies all rows from read snapshots while the partitions keep serving. Then copies the rows that

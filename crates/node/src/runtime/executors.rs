@@ -17,6 +17,7 @@ use std::{
 use tollgate_engine::{
     call::PartitionId,
     engine::{Engine, Freshness, Visit},
+    memory_budget::MemoryBudget,
     partition::{Partition, PartitionState, PositionedSnapshot},
     replies::ReplyBatcher,
 };
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub queue_depth: AtomicUsize,
     pub heartbeat: AtomicBool,
     pub log_budget: Arc<AtomicU64>,
+    pub memory_budget: Arc<MemoryBudget>,
     /// Set while a partition builds totals or summaries, so that ticks do not slow down.
     pub is_building_windows: AtomicBool,
 }
@@ -74,6 +76,7 @@ impl Executors {
             queue_depth: AtomicUsize::new(0),
             heartbeat: AtomicBool::new(false),
             log_budget: Arc::new(u64::MAX.into()),
+            memory_budget: Arc::default(),
             is_building_windows: AtomicBool::new(false),
         }))
     }
@@ -99,6 +102,10 @@ impl Executors {
     /// Sets the bytes that transactions may add to the log.
     pub fn set_log_budget(&self, bytes: u64) {
         self.0.log_budget.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn memory_budget(&self) -> &MemoryBudget {
+        &self.0.memory_budget
     }
 
     /// Returns whether any partition has rows on disk.

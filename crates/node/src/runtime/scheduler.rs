@@ -272,6 +272,7 @@ impl Scheduler {
             let mut job = self.spare_jobs.pop().unwrap_or_else(|| {
                 let job = self.engine.new_job().timed(clock::stopwatch_ns, short_procedures.clone());
                 let job = job.with_log_budget(self.context.executors.0.log_budget.clone());
+                let job = job.with_memory_budget(self.context.executors.0.memory_budget.clone());
                 watchdog.watch(job.running());
                 Box::new(job)
             });

@@ -37,7 +37,7 @@ use tollgate_storage::{Store, dynamic, key, replicated, tier::Direction, typed::
 use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
 /// The index by list and entry.
-const BY_LIST_AND_ENTRY: usize = 0;
+pub(super) const BY_LIST_AND_ENTRY: usize = 0;
 
 /// The archive's index by the time at which an entry was added.
 const IN_ORDER: usize = 0;
@@ -331,7 +331,7 @@ system_call! {
 /// Returns the system procedures that change and read lists.
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::system_multi(change),
+        Procedure::system_multi(change).loading(),
         Procedure::system(read).read_only(),
         Procedure::system(names).read_only(),
         Procedure::system(expiries).read_only(),
@@ -437,13 +437,12 @@ fn change_entries(
     }
 
     let now_us = tx.now_us();
-    for entry in &remove {
-        archive_entry(tx, &list, entry, true)?;
-    }
 
     // The marker records that the list exists, so callers can neither remove nor overwrite it.
     let mut removed = 0;
     for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
+        // A full node stops a transaction that archives many entries before it has deleted any.
+        archive_entry(tx, &list, entry, true)?;
         if tx.tollgate_lists().delete(&list, entry)? {
             journal::record_list(tx.store_mut(), (&list, entry), None, now_us)?;
             removed += 1;

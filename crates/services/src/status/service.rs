@@ -43,6 +43,10 @@ pub struct ServiceStatus {
     pub partitions: Vec<PartitionRole>,
     /// The reason writes are currently rejected, if any.
     pub writes_refused: Option<String>,
+    /// The memory that bulk writes may still take. The rest is reserved for decisions.
+    pub bulk_write_bytes: u64,
+    /// Set if bulk writes are rejected for lack of memory, or soon will be.
+    pub memory_warning: Option<String>,
     /// Calls that have blocked their partitions for at least a second.
     pub long_calls: Vec<LongCall>,
     pub clock: ClockStatus,
@@ -124,6 +128,14 @@ impl ServiceStatus {
             None => None,
         };
 
+        let budget = monitor.router.memory_budget();
+        let memory_warning = budget.is_low().then(|| {
+            let left_mib = budget.bulk_bytes() >> 20;
+            format!(
+                "memory is low: bulk writes can add {left_mib} MiB, and the rest is reserved for decisions"
+            )
+        });
+
         ServiceStatus {
             state,
             uptime_s,
@@ -132,6 +144,8 @@ impl ServiceStatus {
             progress_problem,
             partitions,
             writes_refused,
+            bulk_write_bytes: budget.bulk_bytes(),
+            memory_warning,
             long_calls,
             clock,
             scrub,
