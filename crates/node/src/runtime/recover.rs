@@ -8,6 +8,7 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tollgate_cluster::{
     log::{RecoveredGroup, SnapshotMeta},
@@ -24,6 +25,7 @@ use tollgate_registry::{schema_change::builds::Builds, stored_models};
 use tollgate_rules::CompiledCatalog;
 use tollgate_schema::catalog::Catalog;
 use tollgate_storage::{Store, tier::DiskError};
+use tollgate_sys::threads;
 
 /// The inputs to recovery.
 pub struct Recovery<'a> {
@@ -108,11 +110,7 @@ impl Recovery<'_> {
             Ok((partition, header.map(|header| header.meta), report))
         };
 
-        let work = (0..).zip(blocks_by_partition(log, self.partitions)?);
-        let results: Vec<_> = std::thread::scope(|scope| {
-            let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("a recovery thread panicked")).collect()
-        });
+        let results = for_each_partition(blocks_by_partition(log, self.partitions)?, recover);
 
         let mut partitions = Vec::new();
         let mut report = ReplayReport::default();
@@ -212,6 +210,8 @@ impl Recovery<'_> {
         let mut spiller = Spiller::new(&self.snapshots.tier, self.partitions);
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             DiskError::catch(|| partition.apply(position(*index), Some(data)))?.map_err(with_remedy)?;
+            // A table that was dropped must not stay in memory beside those that took its place.
+            drop(partition.store_mut().take_replaced());
             self.progress.add_applied(data.len() as u64);
             spiller.count(partition, data.len() as u64);
         }
@@ -223,6 +223,30 @@ impl Recovery<'_> {
 
         Ok(())
     }
+}
+
+/// Calls `work` with the blocks of each partition, and returns the results in partition order.
+///
+/// It starts only one thread per CPU. Every thread has a heap of its own, whose partly used pages stay
+/// resident for as long as the rows in them.
+fn for_each_partition<T: Send>(
+    blocks: Vec<Blocks>,
+    work: impl Fn(PartitionId, Blocks) -> T + Sync,
+) -> Vec<T> {
+    let thread_count = blocks.len().min(threads::cpu_count() as usize);
+    let queue = Mutex::new((0..).zip(blocks));
+    let run = || {
+        let claimed = std::iter::from_fn(|| queue.lock().next());
+        Vec::from_iter(claimed.map(|(id, blocks)| (id, work(id, blocks))))
+    };
+
+    let mut results: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..thread_count).map(|_| scope.spawn(run)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("a recovery thread panicked")).collect()
+    });
+
+    results.sort_by_key(|(id, _)| *id);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 fn with_remedy(error: FatalError) -> anyhow::Error {
@@ -257,6 +281,7 @@ impl<'a> Spiller<'a> {
         }
 
         self.unchecked_bytes = 0;
+        partition.store_mut().release_memory();
         if table_bytes(partition.store()) > self.resident_bytes + self.budget_bytes {
             // The node can still start, and rejects writes if it is out of memory.
             if let Err(error) = self.tier.spill(partition.id, partition.store_mut()) {

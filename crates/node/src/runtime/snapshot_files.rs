@@ -261,7 +261,7 @@ fn is_environmental(error: &anyhow::Error) -> bool {
 
 /// Parses a snapshot manifest, which is the catalog's canonical DDL.
 fn catalog_of(manifest: &[u8]) -> Option<Arc<Catalog>> {
-    ddl::parse(std::str::from_utf8(manifest).ok()?).ok().map(Arc::new)
+    tollgate_storage::parse_shared_catalog(std::str::from_utf8(manifest).ok()?).ok()
 }
 
 /// The retained snapshots, which are the last two of each partition.
