@@ -6,6 +6,7 @@ mod disk;
 mod full_node;
 mod large_keys;
 mod lists;
+mod memory;
 mod network_threads;
 mod readers;
 mod scheduling;

@@ -83,6 +83,8 @@ for path in ["/api/1.0/", "/api/2.0/"]:
 
 send("post", "lists/{name}", {"put": [{"entry": "d9", "reason": "test"}]}, name="crowded_devices")
 send("get", "lists/{name}", name="crowded_devices")
+send("delete", "lists/{name}", name="crowded_devices", status=409)
+send("delete", LEDGER, status=409)
 send("post", "tokens", {"numbers": ["4111111111111111"]})
 send("post", LEDGER + "/{holder}/give", {"points": 5, "reason": "test"})
 send("post", LEDGER + "/{holder}/appeal", {"reason": "test"})

@@ -93,6 +93,8 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "POST /api/v1/packs/bonus/ledgers/points/7/give", "review"),
     ("http", "GET /api/v1/entities/types", "decisions review rules"),
     ("http", "POST /api/v1/entities/block", "review"),
+    ("http", "DELETE /api/v1/packs/bonus/ledgers/none", "rules"),
+    ("http", "DELETE /api/v1/lists/none", "rules"),
     ("http", "GET /api/v1/lists", "review"),
     ("http", "POST /api/v1/lists/blocked", "review"),
     ("http", "POST /api/v1/tokens", "personal rules"),

@@ -31,6 +31,7 @@ pub mod recovering;
 mod reference_data;
 pub mod session;
 mod status;
+pub mod undeclared;
 pub mod versions;
 pub mod webhooks;
 
@@ -54,6 +55,7 @@ pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Ar
     table.add(context, cases::routes());
     table.add(context, casework::routes());
     table.add(context, comments::routes());
+    table.add(context, undeclared::routes());
     table.add(context, reference_data::routes());
     table.add(context, session::routes());
     table.add(context, accounts::routes());

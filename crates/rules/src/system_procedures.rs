@@ -4,7 +4,7 @@ use crate::{
     deploy::deployments,
     event_reader::EventReaders,
     model::Policies,
-    runtime::{labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers},
+    runtime::{labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers, undeclared},
 };
 use tollgate_procedures::{
     Footprint, abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
@@ -30,6 +30,7 @@ pub fn system_procedures() -> Vec<Procedure> {
 
 /// Returns the system procedures that must be rebuilt when the deployed policies change.
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
+    let declaring = policies.clone();
     vec![
         with_footprint(policies, labels::label, labels::footprint),
         with_footprint(policies, labels::label_one, |policies, ring, call| {
@@ -42,7 +43,8 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         with_policies(policies, ledgers::appeals).read_only(),
         with_footprint(policies, ledgers::add_points, |policies, ring, call| {
             call.holding.footprint(policies, ring)
-        }),
+        })
+        .loading(),
         with_footprint(policies, ledgers::dispute, |policies, ring, call| {
             call.holding.footprint(policies, ring)
         }),
@@ -55,6 +57,8 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         with_footprint(policies, timers::fire, |_, _, call| call.footprint()),
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),
+        with_policies(policies, undeclared::delete_list),
+        Procedure::system(move |tx, call| undeclared::delete_ledger(&declaring, tx, call)),
     ]
 }
 

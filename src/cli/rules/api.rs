@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 use tollgate_api_http::arguments::Author;
+use tollgate_api_http_admin::undeclared::EntryDeletion;
 use tollgate_client::http;
 use tollgate_protocol::http::ErrorResponse;
 use tollgate_services::rules::jobs::JobProgress;
@@ -95,6 +96,17 @@ impl Api {
 
     pub(in crate::cli) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         parse_response(&http::delete(self.url.address()?, path)?.body)
+    }
+
+    /// Deletes the list or ledger at `path`, which can take several requests, and prints the result.
+    pub(super) fn delete_entries(&self, path: &str) -> Result<ExitCode> {
+        let mut total = EntryDeletion::default();
+        while !total.complete {
+            let step: EntryDeletion = self.delete(path)?;
+            total = EntryDeletion { deleted: total.deleted + step.deleted, ..step };
+        }
+
+        self.print(&total, |total| format!("entries deleted: {}", total.deleted))
     }
 
     /// Sends a POST request and displays any progress lines that precede the response.

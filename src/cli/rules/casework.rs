@@ -133,6 +133,14 @@ pub(super) enum Ledger {
     Uphold(Dispute),
     /// Revoke a penalty, reward or tag
     Revoke(Dispute),
+    /// Delete a ledger that its pack no longer declares, with all its entries
+    Delete {
+        /// Qualified ledger name, such as `payments.strikes`
+        #[arg(value_name = "PACK.LEDGER")]
+        ledger: QualifiedName,
+        #[command(flatten)]
+        api: Api,
+    },
 }
 
 #[derive(Args)]
@@ -274,6 +282,7 @@ impl Ledger {
             Ledger::Appeal(dispute) => dispute.run("appeal"),
             Ledger::Uphold(dispute) => dispute.run("uphold"),
             Ledger::Revoke(dispute) => dispute.run("revoke"),
+            Ledger::Delete { ledger, api } => api.delete_entries(&ledger.ledger_path(&[])),
         }
     }
 }

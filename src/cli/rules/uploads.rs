@@ -34,6 +34,13 @@ pub(super) enum Upload {
     /// Add entries to a blocklist or allowlist, or remove them
     #[command(name = "edit-list")]
     List(List),
+    /// Delete a list that no pack declares, with all its entries
+    DeleteList {
+        /// List name
+        list: String,
+        #[command(flatten)]
+        api: Api,
+    },
 }
 
 #[derive(Args)]
@@ -100,6 +107,7 @@ impl Upload {
         match self {
             Upload::Label(label) => label.run(),
             Upload::List(list) => list.run(),
+            Upload::DeleteList { list, api } => api.delete_entries(&path(&["lists", &list])),
         }
     }
 }

@@ -42,4 +42,5 @@ pub mod stored_decision;
 pub mod suppression;
 pub mod system_tables;
 pub mod timers;
+pub mod undeclared;
 pub mod unflagged;
