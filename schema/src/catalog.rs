@@ -516,13 +516,19 @@ impl Catalog {
 
     /// Returns whether `id` is a view that supports `DELETE`.
     ///
-    /// The source must be a stream, because its rows are never subtracted from a group. Each group must also
-    /// be in a single partition and have no state outside its row, which excludes `COUNT(DISTINCT)`.
+    /// Each group must be [erasable](Catalog::has_erasable_groups) and in a single partition.
     pub fn has_deletable_groups(&self, id: TableId) -> bool {
-        let table = self.table(id);
-        let TableKind::View(view) = &table.kind else { return false };
+        self.has_erasable_groups(id) && self.table(id).partition_column.is_some()
+    }
+
+    /// Returns whether a partition can delete its part of a view's group.
+    ///
+    /// The source must be a stream, because its rows are never subtracted from a group. A group must also
+    /// have no state outside its row, which excludes `COUNT(DISTINCT)`.
+    pub fn has_erasable_groups(&self, id: TableId) -> bool {
+        let TableKind::View(view) = &self.table(id).kind else { return false };
         self.table(view.source).is_stream()
-            && table.partition_column.is_some()
+            && !view.groups.is_empty()
             && !view.aggregates.iter().any(|aggregate| matches!(aggregate, Aggregate::CountDistinct(_)))
     }
 

@@ -129,7 +129,7 @@ impl Store {
                 (table, self.update_fixed(table, id, fixed))
             }
             Effect::Delete { table, key } if self.catalog.table(table).is_view() => {
-                let is_deleted = self.catalog.has_deletable_groups(table) && self.delete_group(table, key);
+                let is_deleted = self.catalog.has_erasable_groups(table) && self.delete_group(table, key);
                 return if is_deleted { Ok(()) } else { Err(missing(table)) };
             }
             Effect::Delete { table, key } => {
@@ -142,6 +142,9 @@ impl Store {
             },
             Effect::Append { table, timestamp_us, row } => {
                 (table, self.append(table, row, timestamp_us).map(drop))
+            }
+            Effect::Overwrite { table, offset, row } => {
+                return if self.overwrite(table, offset, row) { Ok(()) } else { Err(missing(table)) };
             }
             Effect::Expire { table, cutoff } => (table, self.replay_cutoff(table, cutoff)),
             Effect::Trim { table, first_offset } => {

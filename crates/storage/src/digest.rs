@@ -107,7 +107,7 @@ impl Store {
             let (row_bytes, tail_bytes, lookup_bytes) = match &table.body {
                 Body::Rows(rows) => rows.allocated_bytes(),
                 Body::History(history) => history.allocated_bytes(),
-                Body::Stream(stream) => (stream.allocated_bytes(), 0, 0),
+                Body::Stream(stream) => (stream.allocated_bytes() + stream.patches().allocated_bytes(), 0, 0),
                 Body::View => view.expect("the view is stored").allocated_bytes(),
                 Body::Runs(_) => (0, 0, 0),
             };

@@ -24,6 +24,7 @@ const TRIM: u8 = 6;
 const CATALOG: u8 = 7;
 const EXPIRE: u8 = 8;
 const REPLACE: u8 = 9;
+const OVERWRITE: u8 = 10;
 
 /// Escape value for the one-byte table ID, followed by a two-byte ID.
 const WIDE_TABLE: u8 = 0xFF;
@@ -45,6 +46,8 @@ pub(crate) enum Effect<'a> {
     Expire { table: TableId, cutoff: i64 },
     /// Appends a row to a stream.
     Append { table: TableId, timestamp_us: i64, row: RowRef<'a> },
+    /// Replaces the row of a stream at `offset`.
+    Overwrite { table: TableId, offset: u64, row: RowRef<'a> },
     /// Discards the rows of a stream before `first_offset`.
     Trim { table: TableId, first_offset: u64 },
 }
@@ -120,6 +123,7 @@ pub(crate) fn push_header(effect: &Effect<'_>, out: &mut Vec<u8>) {
         Effect::Delete { table, .. } => (DELETE, table),
         Effect::DeleteEqual { table, .. } => (DELETE_EQUAL, table),
         Effect::Append { table, .. } => (APPEND, table),
+        Effect::Overwrite { table, .. } => (OVERWRITE, table),
         Effect::Trim { table, .. } => (TRIM, table),
         Effect::Expire { table, .. } => (EXPIRE, table),
     };
@@ -146,6 +150,10 @@ impl Effect<'_> {
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
+                push_row(row, out);
+            }
+            Effect::Overwrite { offset, row, .. } => {
+                out.extend_from_slice(&offset.to_le_bytes());
                 push_row(row, out);
             }
             Effect::Expire { cutoff, .. } => out.extend_from_slice(&cutoff.to_le_bytes()),
@@ -196,6 +204,11 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
             let (timestamp_us, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;
             let (row, rest) = split_row(shape, rest)?;
             Ok((Effect::Append { table, timestamp_us: i64::from_le_bytes(*timestamp_us), row }, rest))
+        }
+        (OVERWRITE, Stream) => {
+            let (offset, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;
+            let (row, rest) = split_row(shape, rest)?;
+            Ok((Effect::Overwrite { table, offset: u64::from_le_bytes(*offset), row }, rest))
         }
         (EXPIRE, Keyed | History | Heap) if shape.has_ttl => {
             let (cutoff, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;

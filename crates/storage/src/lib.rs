@@ -55,6 +55,7 @@ mod shape;
 mod shared_catalogs;
 mod slices;
 mod stream;
+mod stream_patches;
 mod summaries;
 mod summary_window;
 mod table;

@@ -163,6 +163,12 @@ impl ReadSnapshot {
         }
     }
 
+    /// Returns the number of a view's groups that retain a key-encoded value, as `COUNT(DISTINCT)` does.
+    pub fn groups_retaining(&self, view: TableId, encoded: &[u8]) -> u64 {
+        let Contents::View { values, .. } = &self.tables[usize::from(view)] else { return 0 };
+        values.iter().filter(|(_, row)| row.tail.ends_with(encoded)).count() as u64
+    }
+
     /// Returns a stream's offset range. See [`Store::stream_bounds`].
     pub fn stream_bounds(&self, stream: TableId) -> (u64, u64) {
         self.stream(stream).bounds()

@@ -1,6 +1,6 @@
 //! Rollback to savepoints, release of committed undo records, and collection of effects.
 
-use crate::{Savepoint, Store, table::Body, undo::Inverse};
+use crate::{Savepoint, Store, stream_patches::Patch, table::Body, undo::Inverse};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
 impl Store {
@@ -148,6 +148,19 @@ impl Store {
             Inverse::Untrim => {
                 let first = u64::from_le_bytes(payload.try_into().expect("an offset is eight bytes"));
                 self.table_mut(table).stream_mut().set_first(first);
+            }
+            Inverse::Overwrite => {
+                let (_, &[offset, timestamp_us, hash_change]) = payload
+                    .as_rchunks::<8>()
+                    .1
+                    .split_last_chunk::<3>()
+                    .expect("the payload ends with three numbers");
+                let patch = Patch {
+                    timestamp_us: i64::from_le_bytes(timestamp_us),
+                    row: row(3 * size_of::<u64>()).to_buf(),
+                    hash_change: u64::from_le_bytes(hash_change),
+                };
+                self.table_mut(table).stream_mut().overwrite(u64::from_le_bytes(offset), patch);
             }
             Inverse::Catalog => unreachable!("catalog changes are handled above"),
             Inverse::ViewRow => {

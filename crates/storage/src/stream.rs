@@ -1,11 +1,13 @@
 //! Stream storage. Rows have consecutive offsets, are appended at the end, and are trimmed from the front.
-//! They are stored in copy-on-write chunks, until a flush moves them to a [`DiskStream`].
+//! They are stored in copy-on-write chunks, until a flush moves them to a [`DiskStream`]. Only an erasure
+//! overwrites a row.
 
 use crate::{
     RowCow,
     cow::{CowPages, Page},
     digest::row_hash,
     shape::Shape,
+    stream_patches::{Patch, Patches},
     tier::{DiskError, DiskStream},
 };
 use std::{ops::Range, sync::Arc};
@@ -30,6 +32,11 @@ pub(crate) fn stream_row_hash(shape: &Shape, row: RowRef<'_>) -> u64 {
     let length = |last: Option<usize>| last.map_or(0, |last| last + 1);
 
     row_hash(RowRef { fixed: &row.fixed[..length(last_fixed)], tail: &row.tail[..length(last_tail)] })
+}
+
+/// Returns the amount by which a stream's digest changes when `new` replaces `old`.
+pub(crate) fn hash_change(shape: &Shape, old: RowRef<'_>, new: RowRef<'_>) -> u64 {
+    stream_row_hash(shape, new).wrapping_sub(stream_row_hash(shape, old))
 }
 
 /// Completes a row that has `tail_columns` values in its tail with NULLs for the later columns of `shape`.
@@ -61,6 +68,19 @@ impl Chunk {
         let index = position as usize - self.skipped as usize;
         let start = if index == 0 { 0 } else { self.ends[index - 1] };
         &self.bytes[start as usize..self.ends[index] as usize]
+    }
+
+    /// Replaces the image of the row at `position`, and keeps its timestamp.
+    fn overwrite(&mut self, position: u64, row: RowRef<'_>) {
+        let index = position as usize - self.skipped as usize;
+        let end = self.ends[index] as usize;
+        let start = end - self.entry(position).len() + TIMESTAMP_BYTES;
+        self.bytes.splice(start..end, [row.fixed, row.tail].concat());
+
+        let new_end = start + row.fixed.len() + row.tail.len();
+        for later_end in &mut self.ends[index..] {
+            *later_end = (*later_end as usize - end + new_end) as u32;
+        }
     }
 
     /// Returns the timestamp in microseconds and the row at `position`.
@@ -173,14 +193,26 @@ pub(crate) struct StreamRows {
     retained_from: u64,
     /// The rows before `retained_from`, some or all of which may have been trimmed.
     disk: Option<Arc<DiskStream>>,
+    /// The disk rows that were overwritten since the last flush.
+    patches: Patches,
+    /// The number of overwrites in `chunks`, which tells an install whether to look for any.
+    overwrites: u64,
     next: u64,
 }
 
 impl StreamRows {
     pub(crate) fn new(fixed_width: usize, first: u64) -> StreamRows {
-        let chunks = CowPages::default();
-        let base_chunk = first / CHUNK_ROWS;
-        StreamRows { chunks, base_chunk, fixed_width, first, retained_from: first, disk: None, next: first }
+        StreamRows {
+            chunks: CowPages::default(),
+            base_chunk: first / CHUNK_ROWS,
+            fixed_width,
+            first,
+            retained_from: first,
+            disk: None,
+            patches: Patches::default(),
+            overwrites: 0,
+            next: first,
+        }
     }
 
     /// Creates a stream that consists of rows on disk.
@@ -193,11 +225,34 @@ impl StreamRows {
         self.disk.as_deref()
     }
 
-    /// Returns the same stream with the disk rows of a flush, and with only the later rows in memory.
-    pub(crate) fn with_disk(&self, disk: Option<Arc<DiskStream>>) -> StreamRows {
+    pub(crate) fn patches(&self) -> &Patches {
+        &self.patches
+    }
+
+    /// Returns the same stream with the `disk` rows that a flush of the snapshot `flushed` has produced, and
+    /// with only the later rows in memory.
+    pub(crate) fn with_disk(
+        &self,
+        disk: Option<Arc<DiskStream>>,
+        flushed: &StreamRows,
+        shape: &Shape,
+    ) -> StreamRows {
         let end = disk.as_ref().map_or(0, |disk| disk.offsets.end);
+        let mut patches = self.patches.since(&flushed.patches, flushed.first);
         if end <= self.retained_from {
-            return StreamRows { disk, ..self.freeze() };
+            return StreamRows { disk, patches, ..self.freeze() };
+        }
+
+        // The flush has written the old version of any row that was overwritten after the snapshot.
+        if self.overwrites != flushed.overwrites {
+            for offset in self.retained_from.max(flushed.first)..end {
+                let (timestamp_us, row) = self.get(offset);
+                let (_, on_disk) = flushed.get(offset);
+                if row != on_disk {
+                    let hash_change = hash_change(shape, on_disk, row);
+                    patches.add(offset, Patch { timestamp_us, row: row.to_buf(), hash_change });
+                }
+            }
         }
 
         // Sharing the chunks would retain the flushed rows of the first one, which can be large.
@@ -207,7 +262,7 @@ impl StreamRows {
             later.append(row, timestamp_us);
         }
 
-        StreamRows { first: self.first, disk, ..later }
+        StreamRows { first: self.first, disk, patches, ..later }
     }
 
     /// Returns the same rows with NULLs in the columns that `shape` adds to the layout `before`. Rows on disk
@@ -221,7 +276,8 @@ impl StreamRows {
         }
 
         let disk = self.disk().map(|disk| Arc::new(disk.with_added_columns(shape)));
-        StreamRows { first: self.first, disk, ..extended }
+        let patches = self.patches.padded(shape, before.tail_columns);
+        StreamRows { first: self.first, disk, patches, ..extended }
     }
 
     /// Returns the offsets that a flush can move. The last row stays, because the next append may read it.
@@ -237,7 +293,8 @@ impl StreamRows {
     pub(crate) fn digest(&self, shape: &Shape) -> u64 {
         let on_disk = self.disk().map_or(0, |disk| disk.digest(self.first));
         let hashes = self.read(self.retained_from).map(|(.., row)| stream_row_hash(shape, row.row()));
-        hashes.fold(on_disk, u64::wrapping_add)
+        let changes = self.patches.iter(self.first).map(|(_, patch)| patch.hash_change);
+        hashes.chain(changes).fold(on_disk, u64::wrapping_add)
     }
 
     #[inline]
@@ -247,7 +304,12 @@ impl StreamRows {
     }
 
     pub(crate) fn freeze(&self) -> StreamRows {
-        StreamRows { chunks: self.chunks.freeze(), disk: self.disk.clone(), ..*self }
+        StreamRows {
+            chunks: self.chunks.freeze(),
+            disk: self.disk.clone(),
+            patches: self.patches.clone(),
+            ..*self
+        }
     }
 
     pub(crate) fn bounds(&self) -> (u64, u64) {
@@ -285,6 +347,19 @@ impl StreamRows {
         chunk.ends.push(chunk.bytes.len() as u32);
         self.next += 1;
         Some(offset)
+    }
+
+    /// Replaces a row that has not been trimmed. It does not read the disk.
+    pub(crate) fn overwrite(&mut self, offset: u64, patch: Patch) {
+        assert!((self.first..self.next).contains(&offset), "offset {offset} is not in the stream");
+        if offset < self.retained_from {
+            self.patches.add(offset, patch);
+            return;
+        }
+
+        let number = self.page_of(offset);
+        self.chunks.page_mut(number).overwrite(offset % CHUNK_ROWS, patch.row.as_ref());
+        self.overwrites += 1;
     }
 
     /// Removes the last row, undoing an append.
@@ -349,7 +424,11 @@ impl StreamRows {
             (offset, timestamp_us, RowCow::Stored(row))
         });
 
-        on_disk.map(|entry| (entry.offset, entry.timestamp_us, RowCow::Computed(entry.row))).chain(in_memory)
+        let on_disk = on_disk.map(|entry| {
+            let patched = self.patches.get(entry.offset).map(|patch| RowCow::Stored(patch.row.as_ref()));
+            (entry.offset, entry.timestamp_us, patched.unwrap_or(RowCow::Computed(entry.row)))
+        });
+        on_disk.chain(in_memory)
     }
 
     pub(crate) fn last(&self) -> Option<RowRef<'_>> {

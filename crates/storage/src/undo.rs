@@ -41,9 +41,11 @@ pub(crate) enum Inverse {
     DiskRestore,
     /// Makes expired disk rows visible again. Payload: former cutoff.
     Cutoff,
+    /// Restores an overwritten stream row. Payload: row image, offset, timestamp, change of the hash.
+    Overwrite,
 }
 
-const ALL: [Inverse; 13] = [
+const ALL: [Inverse; 14] = [
     Inverse::Remove,
     Inverse::Insert,
     Inverse::Replace,
@@ -57,6 +59,7 @@ const ALL: [Inverse; 13] = [
     Inverse::Catalog,
     Inverse::DiskRestore,
     Inverse::Cutoff,
+    Inverse::Overwrite,
 ];
 
 /// Size of the trailer after each payload: length (4 bytes), table ID (2), operation (1) and padding (1).

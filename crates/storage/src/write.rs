@@ -5,6 +5,8 @@ use crate::{
     RowId, Store, WriteError,
     effect::Effect,
     shape::ShapeKind,
+    stream::hash_change,
+    stream_patches::Patch,
     table::Body,
     undo::Inverse,
     view::{View, ViewUpdateError},
@@ -263,10 +265,10 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// Panics unless the view [has deletable
-    /// groups](tollgate_schema::catalog::Catalog::has_deletable_groups).
+    /// Panics unless the view [has erasable
+    /// groups](tollgate_schema::catalog::Catalog::has_erasable_groups).
     pub fn delete_group(&mut self, view: TableId, group: &[u8]) -> bool {
-        assert!(self.catalog.has_deletable_groups(view), "view {view} does not support deleting groups");
+        assert!(self.catalog.has_erasable_groups(view), "view {view} does not support deleting groups");
 
         let target = self.views[usize::from(view)].as_mut().expect("a view over a stream is stored");
         let Some(stored) = target.remove(group) else { return false };
@@ -319,6 +321,29 @@ impl Store {
                 self.undo.push(Inverse::ViewRow, id, &[stored.fixed, stored.tail, &row_id.to_le_bytes()]);
             }
         }
+    }
+
+    /// Replaces the row of a stream at `offset`, and keeps its timestamp. Views and constraints are ignored.
+    /// A value that is NULL must stay so, because a row on disk may lack its column.
+    ///
+    /// Returns `false` if the stream has no row at that offset.
+    pub fn overwrite(&mut self, stream: TableId, offset: u64, row: RowRef<'_>) -> bool {
+        self.assert_image(stream, row);
+        let found = self.table(stream).stream().read(offset).next().filter(|(found, ..)| *found == offset);
+        let Some((timestamp_us, old)) = found.map(|(_, at_us, old)| (at_us, old.row().to_buf())) else {
+            return false;
+        };
+
+        let hash_change = hash_change(&self.shapes[usize::from(stream)], old.as_ref(), row);
+        let patch = Patch { timestamp_us, row: row.to_buf(), hash_change };
+        self.table_mut(stream).stream_mut().overwrite(offset, patch);
+
+        if self.is_recording {
+            let numbers = [offset, timestamp_us as u64, hash_change.wrapping_neg()].map(u64::to_le_bytes);
+            self.undo.push(Inverse::Overwrite, stream, &[&old.fixed, &old.tail, numbers.as_flattened()]);
+            Effect::Overwrite { table: stream, offset, row }.push(&mut self.effects);
+        }
+        true
     }
 
     /// Discards the rows of a stream before `first_offset`, which is clamped to the stream's bounds.

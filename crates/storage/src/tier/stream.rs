@@ -1,7 +1,8 @@
 //! The oldest rows of a stream, on disk.
 //!
 //! They are in one tree, whose keys consist only of a time. That time is the row's offset, so a trim becomes
-//! a cutoff, which drops whole files without reading them. Rows never change, so there are no tombstones.
+//! a cutoff, which drops whole files without reading them. No row is deleted otherwise, so there are
+//! no tombstones.
 
 use super::{
     Batch, Change, Direction, DiskError, DiskTree, DiskWriter, FlushOptions, Generation, Trees,
@@ -17,11 +18,18 @@ use crate::{
     stream::{StreamRows, pad_row, stream_row_hash},
     table::{Body, Table},
 };
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use tollgate_schema::{
     catalog::TableId,
-    row::{Layout, RowBuf, RowRef},
+    row::{Layout, RowBuf, RowRef, TAIL_NULL},
 };
+
+/// The number of consecutive offsets that share an entry of [`DiskStream::corrections`]. A digest reads at
+/// most this many rows.
+const CORRECTED_ROWS: u64 = 1 << 10;
+
+/// The width that distinguishes a correction from an earlier layout in a snapshot section.
+const CORRECTION_MARK: u64 = u64::MAX;
 
 /// Consecutive rows of a stream as of one flush, without regard to later trims.
 #[derive(Clone, Debug)]
@@ -35,6 +43,9 @@ pub(crate) struct DiskStream {
     hash_sum: u64,
     /// The layouts of the rows that were written before the stream gained columns, oldest first.
     earlier: Vec<EarlierLayout>,
+    /// The changes to the sum of the hashes in each range of offsets that has overwritten rows, by its start.
+    /// Updating the sums in the tree instead would rewrite all later rows.
+    corrections: BTreeMap<u64, u64>,
 }
 
 /// The layout of the disk rows before offset `end`, unless an earlier one covers them.
@@ -61,21 +72,34 @@ pub(crate) struct FlushedStream {
     /// `None` if all disk rows have been trimmed.
     pub(crate) disk: Option<Arc<DiskStream>>,
     pub(super) rows_written: u64,
+    /// The stream as it was flushed.
+    rows: StreamRows,
     generation: Generation,
 }
 
 impl DiskStream {
     /// Opens the rows that a snapshot section describes. Returns `None` if it is malformed or has no tree.
     pub(crate) fn open(id: TableId, shape: &Shape, section: &[u8], trees: &Trees) -> Option<DiskStream> {
-        let (&[first, end, bytes, hash_sum, ref earlier @ ..], []) = section.as_chunks() else { return None };
-        let (earlier, []) = earlier.as_chunks() else { return None };
+        let (&[first, end, bytes, hash_sum, ref entries @ ..], []) = section.as_chunks() else { return None };
+        let (entries, []) = entries.as_chunks::<3>() else { return None };
         let [first, end, bytes, hash_sum] = [first, end, bytes, hash_sum].map(u64::from_le_bytes);
         let tree = trees.get(&(id, 0))?.clone();
 
-        let earlier = Vec::from_iter(earlier.iter().map(|fields| {
-            let [end, fixed_width, tail_columns] = fields.map(u64::from_le_bytes);
-            EarlierLayout { end, fixed_width: fixed_width as usize, tail_columns: tail_columns as usize }
-        }));
+        let mut earlier = Vec::new();
+        let mut corrections = BTreeMap::new();
+        for fields in entries {
+            match fields.map(u64::from_le_bytes) {
+                [start, CORRECTION_MARK, hash_change] => {
+                    corrections.insert(start, hash_change);
+                }
+                [end, fixed_width, tail_columns] => earlier.push(EarlierLayout {
+                    end,
+                    fixed_width: fixed_width as usize,
+                    tail_columns: tail_columns as usize,
+                }),
+            }
+        }
+
         let is_narrower = |layout: &EarlierLayout| {
             layout.fixed_width <= shape.layout.fixed_width && layout.tail_columns <= shape.layout.tail_columns
         };
@@ -88,6 +112,7 @@ impl DiskStream {
             bytes,
             hash_sum,
             earlier,
+            corrections,
         })
     }
 
@@ -99,6 +124,11 @@ impl DiskStream {
             let fields = [layout.end, layout.fixed_width as u64, layout.tail_columns as u64];
             section.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());
         }
+        for (start, hash_change) in &self.corrections {
+            let fields = [*start, CORRECTION_MARK, *hash_change];
+            section.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());
+        }
+
         section
     }
 
@@ -150,9 +180,21 @@ impl DiskStream {
         })
     }
 
-    /// Returns the sum of the hashes of the rows starting at offset `from`. Reads at most one row.
+    /// Returns the sum of the hashes of the rows starting at offset `from`. Reads few rows.
     pub(crate) fn digest(&self, from: u64) -> u64 {
-        self.read(from).next().map_or(0, |first| self.hash_sum.wrapping_sub(first.hash_sum))
+        // A correction does not say which of its rows precede `from`, so hash the rest of that range.
+        let start = range_start(from);
+        let unread = if self.corrections.contains_key(&start) { start + CORRECTED_ROWS } else { from };
+
+        let mut rows = self.read(from);
+        let hashed = rows.by_ref().take((unread - from) as usize);
+        let hashes = hashed.map(|entry| stream_row_hash(&self.shape, entry.row.as_ref()));
+        let mut sum = hashes.fold(0, u64::wrapping_add);
+
+        if let Some(first) = rows.next() {
+            sum = sum.wrapping_add(self.hash_sum.wrapping_sub(first.hash_sum));
+        }
+        self.corrections.range(unread..).map(|(_, hash_change)| *hash_change).fold(sum, u64::wrapping_add)
     }
 
     /// Returns the number and the estimated size of the rows starting at offset `from`.
@@ -165,6 +207,47 @@ impl DiskStream {
     /// Returns the estimated size of the rows before offset `first`.
     pub(crate) fn trimmed_bytes(&self, first: u64) -> u64 {
         self.bytes - self.size(first).1
+    }
+
+    /// Writes the rows of `stream` that were overwritten since the last flush, in batches of about
+    /// `batch_bytes`.
+    fn patch(
+        &mut self,
+        stream: &StreamRows,
+        batch_bytes: usize,
+        writer: &mut dyn DiskWriter,
+    ) -> Result<(), DiskError> {
+        let mut batch = Batch::default();
+        let mut patches = stream.patches().iter(self.offsets.start).peekable();
+        while let Some((offset, patch)) = patches.next() {
+            // A digest needs the stored sum only for the first row of a corrected range.
+            let hash_sum = match offset % CORRECTED_ROWS {
+                0 => self.read(offset).next().expect("a patch replaces a disk row").hash_sum,
+                _ => 0,
+            };
+
+            let mut row = patch.row.as_ref();
+            if let Some(layout) = self.earlier.iter().find(|layout| offset < layout.end) {
+                // Readers expect the layout of this offset. The later columns are still NULL.
+                let added = self.shape.layout.tail_columns - layout.tail_columns;
+                row.fixed = &row.fixed[..layout.fixed_width];
+                row.tail = &row.tail[..row.tail.len() - added * size_of_val(&TAIL_NULL)];
+            }
+
+            let header = [patch.timestamp_us.to_le_bytes(), hash_sum.to_le_bytes()];
+            let value = [header.as_flattened(), row.fixed, row.tail];
+            let key = encode_time(offset as i64);
+            batch.push(Change { key: &key, prefix_len: 0, value: Some(&value.concat()) });
+
+            let correction = self.corrections.entry(range_start(offset)).or_default();
+            *correction = correction.wrapping_add(patch.hash_change);
+
+            if batch.bytes() >= batch_bytes || patches.peek().is_none() {
+                self.tree = writer.write(Some(&self.tree), i64::MIN, &std::mem::take(&mut batch))?;
+            }
+        }
+
+        Ok(())
     }
 
     /// Appends the movable rows of `stream`, in batches of about `batch_bytes`.
@@ -200,6 +283,11 @@ impl DiskStream {
     }
 }
 
+/// Returns the key of an offset in [`DiskStream::corrections`].
+fn range_start(offset: u64) -> u64 {
+    offset - offset % CORRECTED_ROWS
+}
+
 fn is_moving(id: TableId, stream: &StreamRows, options: FlushOptions<'_>) -> bool {
     options.tables.contains(&id) && stream.movable_bytes() >= options.bytes_min.max(1)
 }
@@ -232,6 +320,7 @@ impl ReadSnapshot {
                 bytes: base.size(first).1,
                 hash_sum: base.hash_sum,
                 earlier: base.earlier.iter().filter(|layout| first < layout.end).copied().collect(),
+                corrections: base.corrections.clone().split_off(&range_start(first)),
             },
             None => DiskStream {
                 tree: empty_tree(writer)?,
@@ -240,8 +329,11 @@ impl ReadSnapshot {
                 bytes: 0,
                 hash_sum: 0,
                 earlier: Vec::new(),
+                corrections: BTreeMap::new(),
             },
         };
+
+        disk.patch(stream, options.cache.sort_bytes(), writer)?;
 
         let old_end = disk.offsets.end;
         if is_moving(id, stream, options) {
@@ -251,6 +343,7 @@ impl ReadSnapshot {
         Ok(FlushedStream {
             id,
             rows_written: disk.offsets.end - old_end,
+            rows: stream.freeze(),
             disk: (!disk.offsets.is_empty()).then(|| Arc::new(disk)),
             generation: self.tiers[usize::from(id)].generation.clone(),
         })
@@ -264,8 +357,9 @@ impl Store {
         let current = self.tables.get(usize::from(id)).filter(|table| table.generation == flushed.generation);
         let Some(current) = current else { return false };
 
-        let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
-        *new.stream_mut() = current.stream().with_disk(flushed.disk);
+        let shape = &self.shapes[usize::from(id)];
+        let mut new = Table::new(&self.catalog, id, shape);
+        *new.stream_mut() = current.stream().with_disk(flushed.disk, &flushed.rows, shape);
 
         let table = self.swap_table(id, new);
         self.replaced.push(StoredTable { table, view: None });
@@ -281,6 +375,6 @@ impl Store {
 
     /// Returns the memory that a flush of all streams would free.
     pub fn flushable_stream_bytes(&self) -> u64 {
-        self.streams().map(StreamRows::movable_bytes).sum()
+        self.streams().map(|stream| stream.movable_bytes() + stream.patches().allocated_bytes()).sum()
     }
 }

@@ -2,7 +2,12 @@
 
 use crate::flusher::Flusher;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use tollgate_schema::{ddl, value::Value};
+use tollgate_schema::{
+    ddl,
+    record::{decode_row, encode_row},
+    row::RowBuf,
+    value::Value,
+};
 use tollgate_storage::{Store, dynamic};
 
 fn new_store() -> Store {
@@ -54,6 +59,79 @@ fn stream_matches_memory_when_writes_and_rollbacks_surround_an_install() {
             stores[0] = flusher.reload(&stores[0]);
         }
     }
+}
+
+/// Overwrites a row with its values changed by `change`, and returns whether the row exists.
+fn overwrite(store: &mut Store, offset: u64, change: impl Fn(Value) -> Value) -> bool {
+    let stream = store.catalog().table(0);
+    let Some((.., old)) = store.stream_read(0, offset, 1).next() else { return false };
+    let values = Vec::from_iter(decode_row(stream, old.row()).into_iter().map(change));
+
+    let mut row = RowBuf::default();
+    encode_row(stream, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
+    store.overwrite(0, offset, row.as_ref())
+}
+
+#[test]
+fn overwritten_rows_match_memory_across_flushes_rollbacks_and_replay() {
+    let mut random = SmallRng::seed_from_u64(3);
+    let mut flusher = Flusher::new(0);
+    let mut stores = [new_store(), new_store()];
+    let mut follower = new_store();
+
+    for round in 0..80 {
+        if round % 30 == 29 {
+            let mut catalog = (**follower.catalog()).clone();
+            ddl::change(&mut catalog, &format!("ALTER STREAM s ADD COLUMN c{round} VARCHAR(9)")).unwrap();
+            for store in &mut stores {
+                store.change_catalog(&catalog.clone().into(), 0).unwrap();
+                store.release_to(store.mark());
+            }
+        }
+
+        flusher.moves_streams = random.random();
+        let mut flush = flusher.flush(&stores[0].freeze()).ok();
+
+        for _ in 0..2 {
+            let (first, next) = stores[0].stream_bounds(0);
+            let trimmed = first + random.random_range(0..40);
+            let [installs, rolls_back]: [bool; 2] = random.random();
+
+            // Multiples of 1,024 start the ranges by which digests are corrected.
+            let offsets = [random.random_range(0..=next), next.saturating_sub(5), next & !1023, first];
+            let text = Value::from("y".repeat(random.random_range(0..3)));
+            let change = |value| if let Value::Varchar(_) = value { text.clone() } else { value };
+
+            for store in &mut stores {
+                let mark = store.mark();
+                append(store, 70, 2);
+                for offset in offsets {
+                    assert_eq!(overwrite(store, offset, change), offset >= first);
+                }
+
+                store.trim_stream(0, trimmed);
+                if let Some(flush) = flush.take_if(|_| installs) {
+                    assert!(flusher.without_reads(|| store.install(flush)));
+                }
+                if rolls_back {
+                    flusher.without_reads(|| store.rollback_to(mark));
+                }
+                store.release_to(store.mark());
+            }
+
+            assert_eq!(stores[0].freeze().table_digest(0), stores[1].freeze().table_digest(0));
+        }
+
+        follower.apply(&stores[1].take_effects()).unwrap();
+        if round % 10 == 9 {
+            stores[0] = flusher.reload(&stores[0]);
+        }
+        if round % 3 == 0 {
+            assert_eq!([stores[0].state_digest(), follower.state_digest()], [stores[1].state_digest(); 2]);
+        }
+    }
+
+    assert!(stores[0].memory()[0].disk_rows > 1_024);
 }
 
 #[test]
@@ -131,7 +209,7 @@ fn added_columns_are_null_in_older_rows_wherever_they_are_stored() {
             }
 
             let rows = stores[0].stream_read(0, 0, usize::MAX);
-            let rows = rows.map(|(.., row)| tollgate_schema::record::decode_row(catalog.table(0), row.row()));
+            let rows = rows.map(|(.., row)| decode_row(catalog.table(0), row.row()));
             assert_eq!(Vec::from_iter(rows), expected);
             assert_eq!(stores[0].state_digest(), stores[1].state_digest());
             assert_eq!(stores[0].freeze().table_digest(0), stores[1].freeze().table_digest(0));
