@@ -83,6 +83,8 @@ pub struct Procedure {
     /// The personal columns that the code uses, or `None` if it has no plan that lists them. The audit log
     /// then assumes that a compiled procedure reads all tables of its schema.
     pub personal_reads: Option<PersonalReads>,
+    /// The columns in which its SQL stores personal values although they are not `PERSONAL`.
+    pub unmasked_columns: std::collections::BTreeSet<String>,
     /// The rule names. Rule `n` corresponds to bit `n` of [`Decision::hits`](crate::transaction::Decision).
     pub rules: Vec<String>,
     /// See [`Procedure::calling`].
@@ -117,6 +119,7 @@ impl Procedure {
             reads_tables: Vec::new(),
             reads_strings: false,
             personal_reads: None,
+            unmasked_columns: Default::default(),
             rules: Vec::new(),
             policies: Vec::new(),
             linked_policies: Vec::new(),

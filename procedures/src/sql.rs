@@ -31,7 +31,7 @@ use tollgate_sql::{
 };
 use tollgate_storage::typed::Access;
 
-pub use tollgate_sql::{SqlError, constraints};
+pub use tollgate_sql::{SqlError, constraints, unmasked_copy};
 
 /// A statement's memory limit for sorting, grouping and joining. Matches VoltDB's temporary table limit.
 const MEMORY_BYTES_MAX: usize = 100 << 20;
@@ -91,8 +91,8 @@ fn check_token_key(
     }
 }
 
-/// Returns an error if a procedure or view cannot be planned in `after`. Those that were already
-/// broken in `before` are ignored.
+/// Returns an error if a procedure or view cannot be planned in `after`, or if a procedure would store
+/// personal data unmasked. Those that already had the fault in `before` are ignored.
 pub fn broken_by_change(
     before: &Catalog,
     after: &Catalog,
@@ -103,14 +103,21 @@ pub fn broken_by_change(
     let earlier = &PlanBudget::default();
 
     let procedure = after.procedures.iter().find_map(|declaration| {
-        let mut same = before
+        let same = before
             .procedures
             .iter()
             .filter(|existing| existing.sql == declaration.sql && existing.plpgsql == declaration.plpgsql);
-        let error = compile(declaration, same.clone().next().is_none(), (after, new), budget)?.err()?;
-        if same.any(|existing| matches!(compile(existing, false, (before, old), earlier), Some(Err(_)))) {
-            return None;
-        }
+        let compiled = compile(declaration, same.clone().next().is_none(), (after, new), budget)?;
+        let mut previous = same.filter_map(|existing| compile(existing, false, (before, old), earlier));
+        let error = match compiled {
+            Ok(procedure) if procedure.unmasked_columns.is_empty() => return None,
+            Ok(procedure) => {
+                let known = BTreeSet::from_iter(previous.flatten().flat_map(|known| known.unmasked_columns));
+                SqlError::syntax(unmasked_copy(procedure.unmasked_columns.difference(&known).next()?))
+            }
+            Err(_) if previous.any(|known| known.is_err()) => return None,
+            Err(error) => error,
+        };
 
         Some(SqlError {
             message: format!("procedure {} would be invalid: {error}", declaration.name),
@@ -169,7 +176,8 @@ fn compile_sql(
         *key = catalog.table(clause.table).columns[clause.column].column_type.into();
     }
 
-    let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
+    let context = PlanContext { types: &types, is_stored_procedure: true, ..PlanContext::new(catalog) };
+    let plans = plan(&script, &context)?;
     let types = Vec::from_iter(plans.parameters.iter().map(|parameter| parameter.sql_type));
     let prepare = |statement| Prepared::with_parameters(statement, &types, catalog);
     let statements = Vec::from_iter(plans.statements.into_iter().map(prepare));
@@ -181,6 +189,10 @@ fn compile_sql(
     for prepared in &statements {
         personal_reads.merge(prepared.statement.personal_reads(catalog));
     }
+
+    let writes = statements.iter().filter_map(|prepared| prepared.statement.as_write());
+    let unmasked_columns =
+        writes.flat_map(|write| write.personal_writes().unmasked_columns.clone()).collect();
 
     let parameters = declare_parameters(&plans.parameters);
     let mut tables: Vec<_> = statements.iter().map(|prepared| result_columns(&prepared.statement)).collect();
@@ -204,6 +216,7 @@ fn compile_sql(
         .collect();
     procedure.read_only = read_only;
     procedure.personal_reads = Some(personal_reads);
+    procedure.unmasked_columns = unmasked_columns;
 
     let Some(clause) = &declaration.partition else { return Ok(procedure) };
     if kind != Kind::Multi {

@@ -49,6 +49,8 @@ pub struct Program {
     pub written_tables: BTreeSet<TableId>,
     /// The personal columns that its SQL uses.
     pub personal_reads: PersonalReads,
+    /// See [`tollgate_sql::PersonalWrites::unmasked_columns`].
+    pub unmasked_columns: BTreeSet<String>,
     /// The unmodified parameters that are the partition keys of all its SQL, or `None` if it has others.
     pub key_parameters: Option<BTreeSet<usize>>,
     /// The routine ID and the number of positional arguments of each call.
@@ -184,6 +186,8 @@ pub(crate) struct Value {
     pub(crate) is_token: bool,
     /// See [`Column::carries_token`].
     pub(crate) carries_token: bool,
+    /// See [`Column::is_personal`].
+    pub(crate) is_personal: bool,
 }
 
 impl Value {
@@ -195,6 +199,7 @@ impl Value {
             sql_type,
             is_token: false,
             carries_token: false,
+            is_personal: false,
         }
     }
 }

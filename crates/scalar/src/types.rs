@@ -258,11 +258,21 @@ pub struct Column {
     pub is_integral: bool,
     /// Whether the value is or may contain a token, and has not been cast to another type.
     pub carries_token: bool,
+    /// Whether the value derives from a `PERSONAL` column. Only planning needs it.
+    #[serde(skip)]
+    pub is_personal: bool,
 }
 
 impl Column {
     pub fn new(name: impl Into<String>, sql_type: SqlType) -> Column {
-        Column { name: name.into(), sql_type, declared: None, is_integral: false, carries_token: false }
+        Column {
+            name: name.into(),
+            sql_type,
+            declared: None,
+            is_integral: false,
+            carries_token: false,
+            is_personal: false,
+        }
     }
 
     /// Returns the equivalent table column type, for protocols that support only those types.

@@ -29,6 +29,8 @@ pub struct Variable {
     pub name: String,
     pub sql_type: SqlType,
     pub token_role: TokenRole,
+    /// See [`Column::is_personal`].
+    pub is_personal: bool,
     /// The index in [`Variables`].
     pub slot: usize,
 }
@@ -141,6 +143,7 @@ impl Prepared {
             name: String::new(),
             sql_type,
             token_role: TokenRole::Plain,
+            is_personal: false,
             slot,
         });
         Prepared::from_statement(statement, variables.collect(), catalog)
@@ -502,6 +505,7 @@ mod tests {
                 name: String::new(),
                 sql_type: SqlType::Text,
                 token_role: TokenRole::Plain,
+                is_personal: false,
                 slot: 0,
             };
             let text = format!("INSERT INTO t VALUES ({key})");

@@ -30,6 +30,7 @@ mod write;
 
 pub use execute::{Clock, Environment, Partitions, SnapshotSource};
 pub use generic::{BoundStatement, GenericPlan};
+pub use planner::personal_flow::{PersonalWrites, unmasked_copy};
 pub use planner::procedure_call::{CallParameter, CallPlan, ProcedureCall};
 pub use planner::token_flow::LOSES_TOKEN;
 pub use planner::tokens::{NOT_A_TOKEN, TokenRole};

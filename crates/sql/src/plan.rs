@@ -417,6 +417,11 @@ impl FrameBound {
 }
 
 impl Aggregate {
+    /// Returns the arguments whose values the result can reveal.
+    pub(crate) fn sources(&self) -> &[Expr] {
+        if self.kind == AggregateKind::Count { &[] } else { &self.arguments }
+    }
+
     /// Returns whether both aggregates return the same result, unlike `SUM(x * 1.0)` and `SUM(x * 1.00)`.
     pub(crate) fn is_identical(&self, other: &Aggregate) -> bool {
         self == other

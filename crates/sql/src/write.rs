@@ -43,6 +43,7 @@ pub struct Write {
     pub(crate) verb: Verb,
     pub(crate) action: Action,
     pub(crate) returning: Option<Box<Returning>>,
+    pub(crate) personal: crate::PersonalWrites,
     pub(crate) frame: Frame,
 }
 
@@ -149,6 +150,10 @@ impl Write {
     /// Returns the target table.
     pub fn table(&self) -> TableId {
         self.table
+    }
+
+    pub fn personal_writes(&self) -> &crate::PersonalWrites {
+        &self.personal
     }
 
     pub fn verb(&self) -> Verb {

@@ -65,6 +65,7 @@ pub(crate) fn compile(
     let calls = program.positional_arguments.iter();
     let positional_arguments =
         calls.map(|&(callee, count)| (linked_policies[callee].clone(), count)).collect();
+    let unmasked_columns = program.unmasked_columns.clone();
     let mut personal_reads = program.personal_reads.clone();
     for callee in &callees {
         personal_reads.merge(callee.personal_reads(catalog));
@@ -98,6 +99,7 @@ pub(crate) fn compile(
     procedure.linked_policies = linked_policies;
     procedure.positional_arguments = positional_arguments;
     procedure.personal_reads = Some(personal_reads);
+    procedure.unmasked_columns = unmasked_columns;
 
     let Some(clause) = &declaration.partition else { return Ok(procedure) };
     let is_key = |position: &usize| {

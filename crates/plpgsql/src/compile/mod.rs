@@ -2,6 +2,7 @@
 
 mod calls;
 mod control;
+mod personal;
 mod raise;
 mod sql;
 mod token_type;
@@ -9,7 +10,8 @@ mod tokens;
 mod variables;
 
 use crate::program::{Action, Program, Slot, SqlParameter, Statement};
-use std::collections::BTreeSet;
+use personal::PersonalVariables;
+use std::{cell::RefCell, collections::BTreeSet};
 use tokens::{error_at, tokenize};
 use tollgate_schema::{
     catalog::Catalog,
@@ -48,10 +50,14 @@ pub fn compile(
 ) -> Result<Program> {
     // The earlier uses of a parameter that turns out to be a token must be compiled again.
     let mut inferred_tokens = BTreeSet::new();
+    let mut personal = RefCell::default();
     loop {
         let known = inferred_tokens.len();
-        let program = compile_with(name, source, catalog, resolver, budget, &mut inferred_tokens)?;
-        if inferred_tokens.len() == known {
+        let program = compile_with(name, source, catalog, resolver, budget, &mut inferred_tokens, &personal)?;
+        if inferred_tokens.len() != known {
+            // The new types can change the slots of record fields.
+            personal.take();
+        } else if personal.get_mut().settle() {
             return Ok(program);
         }
     }
@@ -64,6 +70,7 @@ fn compile_with(
     resolver: Resolver<'_>,
     budget: &PlanBudget,
     inferred_tokens: &mut BTreeSet<Slot>,
+    personal: &RefCell<PersonalVariables>,
 ) -> Result<Program> {
     let program =
         Program { name: name.to_string(), key_parameters: Some(BTreeSet::new()), ..Program::default() };
@@ -80,6 +87,7 @@ fn compile_with(
         nesting: 0,
         caught: None,
         inferred_tokens,
+        personal,
     };
 
     // The defaults are compiled first, because they cannot refer to parameters.
@@ -126,6 +134,7 @@ struct Compiler<'c> {
     caught: Option<Slot>,
     /// The parameters that are used as tokens without being declared `TOKEN`.
     inferred_tokens: &'c mut BTreeSet<Slot>,
+    personal: &'c RefCell<PersonalVariables>,
 }
 
 impl Compiler<'_> {

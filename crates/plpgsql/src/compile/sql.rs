@@ -70,7 +70,8 @@ impl Compiler<'_> {
     fn expose(&self, text: &mut Text, slot: Slot, qualifier: Option<String>, name: String) -> Result<usize> {
         self.budget.spend(64 + text.variables.len())?;
         let Scalar { sql_type, token_role, .. } = self.scalars[slot];
-        let variable = Variable { qualifier, name, sql_type, token_role, slot };
+        let is_personal = self.personal.borrow_mut().read(slot);
+        let variable = Variable { qualifier, name, sql_type, token_role, is_personal, slot };
         if let Some(position) = text.variables.iter().position(|known| *known == variable) {
             return Ok(position + 1);
         }
@@ -192,6 +193,7 @@ impl Compiler<'_> {
         self.program.personal_reads.merge(sql.prepared.statement.personal_reads(self.catalog));
         if let Statement::Write(write) = &sql.prepared.statement {
             self.program.written_tables.insert(write.table());
+            self.track_personal_write(write);
         }
 
         let is_new = |slot: &Slot| self.scalars[*slot].token_role == TokenRole::Undecided;
@@ -231,8 +233,9 @@ impl Compiler<'_> {
         let sql_type = column.sql_type;
         let is_token = column.declared == Some(TOKEN);
         let carries_token = column.carries_token;
+        let is_personal = column.is_personal;
         let source = prepared.as_expression().map_or(Source::Query(prepared), Source::Simple);
-        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token, carries_token })
+        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token, carries_token, is_personal })
     }
 
     /// Compiles an expression and converts it as an assignment does.

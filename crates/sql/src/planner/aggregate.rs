@@ -96,7 +96,7 @@ impl<'a> Planner<'a> {
             let slot = match known.iter().find(|(_, other)| other.is_identical(&aggregate)) {
                 Some((slot, _)) => *slot,
                 None => {
-                    let slot = self.slot_for(result.sql_type, &aggregate.arguments);
+                    let slot = self.slot_for(result.sql_type, aggregate.sources());
                     known.push((slot, aggregate));
                     slot
                 }

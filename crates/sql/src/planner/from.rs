@@ -512,6 +512,8 @@ impl<'a> Planner<'a> {
         let table = catalog.table(id);
         let first = self.state.frame.slots;
         let (columns, fields) = self.table_columns(table);
+        self.track_personal_columns(id, first);
+
         let placement = match table.partition_column {
             _ if catalog.is_replicated(id) => Placement::Replicated,
             None if table.is_view() => Placement::PartialGroups,

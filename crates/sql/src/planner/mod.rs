@@ -9,6 +9,7 @@ mod expression;
 mod from;
 mod grouping;
 mod operator;
+pub(crate) mod personal_flow;
 mod postgres;
 pub(crate) mod procedure_call;
 mod query;
@@ -57,6 +58,9 @@ pub struct PlanContext<'a> {
     pub has_indexes: bool,
     /// Whether personal columns are masked when read.
     pub masks_personal: bool,
+    /// Whether unmasked copies of personal values are recorded instead of rejected. A stored procedure must
+    /// keep running if it has one.
+    pub is_stored_procedure: bool,
     /// Converts the numbers that a request uses as tokens. A stored definition is planned without it.
     pub tokenizer: Option<&'a std::sync::Arc<dyn Tokenizer>>,
     pub conventions: Conventions,
@@ -78,6 +82,7 @@ impl<'a> PlanContext<'a> {
             catalog,
             has_indexes: true,
             masks_personal: false,
+            is_stored_procedure: false,
             tokenizer: None,
             conventions: Conventions::VoltDb,
             time_zone: &crate::postgres::UTC,
@@ -244,6 +249,9 @@ struct State {
     token_slots: Slots,
     /// The slots that may contain tokens (see [`token_flow`]).
     token_carriers: Slots,
+    /// The slots whose values derive from personal columns (see [`personal_flow`]).
+    personal_slots: Slots,
+    personal_writes: personal_flow::PersonalWrites,
 }
 
 #[derive(Default)]
@@ -312,6 +320,7 @@ impl Field {
             declared: self.declared,
             is_integral: self.is_integral,
             carries_token: false,
+            is_personal: false,
         }
     }
 }

@@ -71,8 +71,13 @@ impl Planner<'_> {
         sql_type: SqlType,
         sources: impl IntoIterator<Item = &'e Expr>,
     ) {
-        if sources.into_iter().any(|source| self.carries_token(source, sql_type)) {
-            self.mark_carrier(slot);
+        for source in sources {
+            if self.carries_token(source, sql_type) {
+                self.mark_carrier(slot);
+            }
+            if self.is_personal(source) {
+                self.state.personal_slots.insert(slot);
+            }
         }
     }
 
@@ -91,6 +96,7 @@ impl Planner<'_> {
     pub(super) fn result_column(&self, field: &Field) -> Column {
         Column {
             carries_token: self.carries_token(&Expr::Slot(field.slot), field.sql_type),
+            is_personal: self.is_personal(&Expr::Slot(field.slot)),
             ..field.column()
         }
     }

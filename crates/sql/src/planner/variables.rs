@@ -27,9 +27,10 @@ pub(crate) fn plan_embedded(
         |&Variable { sql_type, token_role, .. }: &Variable| Parameter { sql_type, token_role, column: None };
     let parameters = variables.iter().map(parameter).collect();
     let frame = Frame { slots: variables.len(), caches: 0 };
-    let context = PlanContext { conventions, ..PlanContext::new(catalog) };
+    let context = PlanContext { conventions, is_stored_procedure: true, ..PlanContext::new(catalog) };
     let syntax = &script.statements[0];
-    let state = State { parameters, frame, budget: budget.clone(), ..State::default() };
+    let personal_slots = (0..variables.len()).filter(|slot| variables[*slot].is_personal).collect();
+    let state = State { parameters, frame, personal_slots, budget: budget.clone(), ..State::default() };
     let mut planner = Planner { variables, insert_types: targets.to_vec(), ..Planner::new(&context, state) };
     let statement = script.with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))?;
     Ok((statement, planner.state.parameters))

@@ -57,7 +57,7 @@ impl<'a> Planner<'a> {
         };
 
         let sources = match &function {
-            WindowFunction::Aggregate(aggregate) => &aggregate.arguments,
+            WindowFunction::Aggregate(aggregate) => aggregate.sources(),
             _ => &arguments,
         };
         let slot = self.slot_for(result.sql_type, sources);

@@ -227,7 +227,8 @@ impl<'a> Planner<'a> {
         let on_conflict = on.as_ref().map(|on| self.on_conflict(on, target).map(Box::new)).transpose()?;
         let returning = self.returning(returning.as_deref(), target, &[])?;
         let action = Action::Insert(Insert { source, cells, preserved, on_conflict });
-        Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
+        let personal = std::mem::take(&mut self.state.personal_writes);
+        Ok(Write { table: id, verb, action, returning, personal, frame: self.state.frame })
     }
 
     /// Returns the default of each column, and the columns that an UPSERT preserves. Checks that the columns
@@ -340,6 +341,7 @@ impl<'a> Planner<'a> {
         let in_column =
             |error: SqlError| SqlError { message: format!("{}: {}", column.name, error.message), ..error };
         self.name_parameter(&typed, &column.name);
+        self.track_personal_write(&typed.expr, table, column)?;
 
         let typed = if column.is_token() {
             self.as_token(typed, TokenUse::Assignment).map_err(in_column)?
@@ -415,7 +417,8 @@ impl<'a> Planner<'a> {
 
         let action = Action::Change(Box::new(change));
 
-        Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
+        let personal = std::mem::take(&mut self.state.personal_writes);
+        Ok(Write { table: id, verb, action, returning, personal, frame: self.state.frame })
     }
 }
 

@@ -71,7 +71,8 @@ fn plans_report_the_personal_columns_that_they_use() {
     let reads = |text: &str, has_indexes, masks_personal| {
         let conventions = Conventions::PostgreSql;
         let script = Script::parse_as(text, conventions, &Default::default()).unwrap().unwrap();
-        let context = PlanContext { conventions, has_indexes, masks_personal, ..PlanContext::new(&catalog) };
+        let stored = PlanContext { is_stored_procedure: true, ..PlanContext::new(&catalog) };
+        let context = PlanContext { conventions, has_indexes, masks_personal, ..stored };
         plan(&script, &context).unwrap().statements[0].personal_reads(&catalog).to_string()
     };
 
@@ -103,5 +104,35 @@ fn plans_report_the_personal_columns_that_they_use() {
             assert_eq!(reads(text, has_indexes, false), expected, "{text}");
             assert_eq!(reads(text, has_indexes, true), "", "{text}");
         }
+    }
+}
+
+#[test]
+fn only_personal_columns_store_values_that_derive_from_personal_ones() {
+    let schema =
+        "CREATE TABLE t (id INTEGER NOT NULL PRIMARY KEY, card VARCHAR(9) PERSONAL, note VARCHAR(99));
+        CREATE VIEW stored AS SELECT card, COUNT(*) n FROM t GROUP BY card;
+        CREATE VIRTUAL VIEW computed AS SELECT * FROM t;";
+    let mut database = Database { conventions: Conventions::PostgreSql, ..Database::new(schema, 1) };
+
+    for (text, is_copy) in [
+        ("UPDATE t SET note = card", true),
+        ("UPDATE t SET note = 'to ' || lower(card)::text", true),
+        ("UPDATE t SET note = (SELECT max(card) FROM t)", true),
+        ("UPDATE t SET note = CASE WHEN id > 0 THEN card END", true),
+        ("INSERT INTO t (id, note) SELECT 1, card FROM stored", true),
+        ("INSERT INTO t (id, note) SELECT id, card FROM computed", true),
+        ("INSERT INTO t (id, note) SELECT 1, 'x' UNION SELECT id, card FROM t", true),
+        ("INSERT INTO t (id, note) WITH c AS (SELECT card FROM t) SELECT 1, card FROM c GROUP BY card", true),
+        ("INSERT INTO t (id, note) SELECT id, lag(card) OVER (ORDER BY id) FROM t", true),
+        ("INSERT INTO t (id, note) SELECT id, to_json(t)::text FROM t", true),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET note = t.card", true),
+        ("UPDATE t SET card = card || note", false),
+        ("UPDATE t SET note = 'x' WHERE card = 'y'", false),
+        ("UPDATE t SET note = CASE WHEN card IS NULL THEN 'none' END", false),
+        ("INSERT INTO t (id) SELECT count(DISTINCT card) FROM t", false),
+    ] {
+        let error = database.run(text, &[]).err().map(|error| error.message);
+        assert_eq!(error, is_copy.then(|| crate::unmasked_copy("T.NOTE")), "{text}");
     }
 }

@@ -105,7 +105,9 @@ impl<'a> Planner<'a> {
             let sql_type = resolve_unknown(typed.sql_type);
 
             let carries_token = self.carries_token(&typed.expr, sql_type);
-            columns.push(Column { declared: typed.declared, carries_token, ..Column::new(name, sql_type) });
+            let is_personal = self.is_personal(&typed.expr);
+            let column = Column::new(name, sql_type);
+            columns.push(Column { declared: typed.declared, carries_token, is_personal, ..column });
             values.push(typed.expr);
         }
 

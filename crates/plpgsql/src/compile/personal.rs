@@ -1,0 +1,51 @@
+//! Tracking of the variables that hold personal data. The planner follows it inside SQL statements.
+//!
+//! A variable is personal everywhere if any assignment makes it so, because a loop can run that one first.
+
+use super::{Binding, Compiler};
+use crate::program::Slot;
+use std::collections::BTreeSet;
+use tollgate_sql::Write;
+
+/// The personal variables of a procedure.
+#[derive(Default)]
+pub(super) struct PersonalVariables {
+    slots: BTreeSet<Slot>,
+    /// The variables that statements of this compilation have read as not personal.
+    assumed_public: BTreeSet<Slot>,
+}
+
+impl PersonalVariables {
+    /// Returns whether a variable that a statement reads is known to be personal.
+    pub(super) fn read(&mut self, slot: Slot) -> bool {
+        let is_personal = self.slots.contains(&slot);
+        if !is_personal {
+            self.assumed_public.insert(slot);
+        }
+        is_personal
+    }
+
+    /// Ends a compilation. Returns `false` if it must be repeated, because it read a variable before that was
+    /// known to be personal.
+    pub(super) fn settle(&mut self) -> bool {
+        std::mem::take(&mut self.assumed_public).is_disjoint(&self.slots)
+    }
+}
+
+impl Compiler<'_> {
+    /// Records the assignment of a value to a variable.
+    pub(super) fn track_personal_assignment(&self, binding: Binding, is_personal: bool) {
+        if is_personal && let Binding::Scalar(slot) = binding {
+            self.personal.borrow_mut().slots.insert(slot);
+        }
+    }
+
+    /// Records what a statement stores. A parameter is personal if a personal column stores it.
+    pub(super) fn track_personal_write(&mut self, write: &Write) {
+        let writes = write.personal_writes();
+        self.program.unmasked_columns.extend(writes.unmasked_columns.iter().cloned());
+
+        let parameters = self.program.signature.parameters.len();
+        self.personal.borrow_mut().slots.extend(writes.variables.iter().filter(|slot| **slot < parameters));
+    }
+}
