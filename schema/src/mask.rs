@@ -116,6 +116,17 @@ impl Mask {
     }
 }
 
+impl Catalog {
+    /// Returns a copy in which these columns of tables and streams are `PERSONAL`.
+    pub fn with_personal_columns(&self, columns: &[(TableId, usize)]) -> Catalog {
+        let mut next = self.clone();
+        for &(table, position) in columns {
+            next.tables[usize::from(table)].columns[position].personal = true;
+        }
+        next
+    }
+}
+
 /// The personal data that a statement or procedure reads without a mask. It is displayed as in the audit log:
 /// `CUSTOMERS (EMAIL, PHONE), ORDERS (ADDRESS)`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -196,10 +207,19 @@ fn substitute(column: &ColumnDef, value: &Value) -> Value {
         (Value::Varchar(personal), Type::Varchar { max, .. }) => {
             Value::Varchar(text(personal).chars().take(max as usize).collect())
         }
+        _ => blank(column),
+    }
+}
+
+/// Returns the emptiest value that is valid for a column.
+pub fn blank(column: &ColumnDef) -> Value {
+    match column.column_type {
         _ if column.nullable => Value::Null,
-        (_, Type::Varbinary { .. }) => Value::Varbinary(Vec::new()),
-        (_, Type::Uuid) => "00000000-0000-0000-0000-000000000000".into(),
-        (_, other) => crate::value::convert(&Value::BigInt(0), other).unwrap_or(Value::Null),
+        _ if column.declared_type().is_json() => "null".into(),
+        Type::Varchar { .. } => "".into(),
+        Type::Varbinary { .. } => Value::Varbinary(Vec::new()),
+        Type::Uuid => "00000000-0000-0000-0000-000000000000".into(),
+        other => crate::value::convert(&Value::BigInt(0), other).unwrap_or(Value::Null),
     }
 }
 

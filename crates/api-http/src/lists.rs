@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
-    Policy,
+    Policy, masking,
     model::{self, iso},
     runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListCounts, ListEntry, ListNames, ListRead},
 };
@@ -91,10 +91,21 @@ async fn get_list_entries(
     Path(list): Path<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> Result<Json<ListEntryPage>> {
+    // A list outlives its policy, so one that none uses may hold the values of any column.
+    let registry = context.router.registry();
+    let has_personal_columns = || registry.catalog().tables.iter().any(|table| table.has_personal());
+    let is_personal = masking::is_personal_list(registry.policies(), registry.catalog(), &list);
+
     let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
     let call = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
     let entries = system::call(&context.router, Some(0), call).await?;
     let entries = entries.ok_or_else(|| ApiError::not_found(format!("list {list} does not exist")))?;
+
+    // Masking the entries would not be enough, because paging reveals them.
+    if is_personal.unwrap_or_else(has_personal_columns) {
+        caller.require(Permission::Personal, format_args!("read list {list} (personal data)"))?;
+    }
+
     let rows = entries.into_iter().map(|entry| StoredListEntry {
         entry: entry.entry,
         until: entry.until_us.map(iso),
@@ -174,6 +185,11 @@ async fn change_list(
     {
         caller
             .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
+    }
+
+    // The result would reveal whether a guessed value is on the list.
+    if masking::is_personal_list(registry.policies(), registry.catalog(), &list) == Some(true) {
+        caller.require(Permission::Personal, format_args!("change list {list} (personal data)"))?;
     }
 
     let stored = lists::entry_normalizer(registry.policies(), &list, context.router.token_key());

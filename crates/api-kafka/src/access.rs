@@ -114,7 +114,9 @@ pub(crate) fn mask(
         }
         // Dead letters are stored verbatim and cannot be masked.
         _ if topic.is_declared() && is_error_topic(name) => {
-            if !caller.privileges().has_read_grant(name) {
+            let registry = broker.context.router.registry();
+            let has_personal_columns = registry.catalog().tables.iter().any(|table| table.has_personal());
+            if has_personal_columns || !caller.privileges().has_read_grant(name) {
                 caller.require(Permission::Personal, format_args!("read the dead letters of {name}"))?;
             }
             caller.audit_personal_read(name);

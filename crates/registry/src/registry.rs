@@ -501,10 +501,20 @@ impl Registry {
         Ok(self)
     }
 
-    /// Compiles a pack, and adds its token columns and the tables for its decisions to the catalog.
+    /// Compiles a pack, and adds its token columns, its personal columns and the tables for its decisions to
+    /// the catalog.
     fn compile_declared(&mut self, pack: &PackDef) -> Result<PackProcedures, RegistryError> {
         let invalid = |found| PackError::Invalid { pack: pack.name.clone(), found };
-        let compiled = tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?;
+        let mut compiled = tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?;
+        while let unmarked @ [_, ..] = &masking::unmarked_columns(&compiled.policies, &self.catalog)[..] {
+            let marked = Arc::new(self.catalog.with_personal_columns(unmarked));
+
+            // The pack must keep loading. The copy is then reported as a mistake instead.
+            let Ok(recompiled) = tollgate_rules::procedures(&marked, pack) else { break };
+            self.catalog = marked;
+            compiled = recompiled;
+        }
+
         let tables = event_tables(compiled.policies.iter().map(Arc::as_ref));
         if tables.is_empty() {
             return Ok(compiled);
@@ -1017,10 +1027,20 @@ impl Registry {
     pub fn warnings(&self) -> Vec<String> {
         let missing =
             self.catalog.procedures.iter().filter_map(|declared| self.unavailable_reason(&declared.name));
+        let procedures = self.procedures.iter().filter(|registered| registered.origin == Origin::Sql);
+        let unmasked = procedures.flat_map(|RegisteredProcedure { procedure, .. }| {
+            let copies = procedure
+                .unmasked_columns
+                .iter()
+                .map(|column| tollgate_procedures::sql::unmasked_copy(column));
+            copies.map(|copy| format!("procedure {}: {copy}", procedure.name))
+        });
+
         self.warnings
             .iter()
             .cloned()
             .chain(missing)
+            .chain(unmasked)
             .chain(self.call_warnings())
             .chain(tollgate_procedures::sql::view_warnings(&self.catalog))
             .collect()

@@ -124,7 +124,8 @@ impl SchemaChange {
         pack_schema::drop_unused_topics(registry.catalog(), &mut after);
         topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
 
-        let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
+        let change = SchemaChange::new(registry, registry.catalog().clone(), after.clone(), None, now_us)?;
+        derived::check_unmasking(&change.before, &after, &change.after)?;
         conflicts::check_change(&change.before, &change.after)?;
         conflicts::check_mistakes(&change.after, |pack| has_new_rules(&change.before, pack))?;
         change.check_unchanged_packs(&ddl::accepted_cuts(text))?;
@@ -256,6 +257,7 @@ impl SchemaChange {
         }
 
         let after = derived::with_token_columns(&before, Arc::new(after).into())?;
+        let after = derived::with_personal_columns(after);
         let after = derived::with_derived_tables(&before, after);
         SchemaChange::validated(registry, before, after, declared, now_us)
     }

@@ -114,6 +114,9 @@ pub fn declare_except(
                 if let [Statement::CreateStream(present), ..] = &slots[index][..]
                     && let [Statement::CreateStream(new), ..] = &mut statements[..]
                 {
+                    let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
+                    let earlier = earlier.as_ref().and_then(|earlier| earlier.tables.first());
+                    keep_masking(&present.columns, earlier, &mut new.columns);
                     keep_last_columns(&present.columns, &mut new.columns);
                 }
 
@@ -278,6 +281,16 @@ fn keep_alterations(
         {
             *column = Column { added: column.added, ..altered.clone() };
         }
+    }
+}
+
+/// Keeps a stream's columns personal if they became so at run time, and not by the `earlier` declaration.
+fn keep_masking(present: &[Column], earlier: Option<&TableDef>, declared: &mut [Column]) {
+    for (new, old) in declared.iter_mut().zip(present).filter(|(new, old)| new.name.text == old.name.text) {
+        let was_declared = earlier.is_some_and(|earlier| {
+            earlier.column(&old.name.text).is_some_and(|position| earlier.columns[position].personal)
+        });
+        new.personal |= old.personal && !was_declared;
     }
 }
 

@@ -196,10 +196,10 @@ impl Plan<'_> {
                 continue;
             };
 
-            if text(&ColumnDef { personal: existing.personal && column.personal, ..existing.clone() })
-                != text(column)
-            {
+            if text(&ColumnDef { personal: column.personal, ..existing.clone() }) != text(column) {
                 self.push(format!("{alter} ALTER COLUMN {}", text(column)));
+            } else if column.personal && !existing.personal {
+                self.push(format!("{alter} ALTER COLUMN {} SET PERSONAL", column.name));
             }
 
             if existing.personal && !column.personal {

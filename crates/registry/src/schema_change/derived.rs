@@ -1,4 +1,5 @@
-//! Keeps the token columns and [derived tables](tollgate_schema::derived) in step with a catalog's rules.
+//! Keeps the token columns, the personal columns and [derived tables](tollgate_schema::derived) in step with
+//! a catalog's rules.
 
 use super::SchemaChangeError;
 use std::sync::Arc;
@@ -6,8 +7,12 @@ use tollgate_rules::{
     CompiledCatalog,
     compile::routing::{event_tables, wanted_tables},
     formats::tokens,
+    masking,
 };
-use tollgate_schema::{catalog::Catalog, decision_tables, derived};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId},
+    decision_tables, derived,
+};
 
 /// Returns `after`, the successor of `before`, with the type `TOKEN` for the columns that policies tokenize.
 ///
@@ -46,6 +51,50 @@ pub(super) fn with_token_columns(
     }
 
     Ok(after)
+}
+
+/// Returns the columns in which policies store personal data, although they are not `PERSONAL`.
+pub(super) fn unmarked_personal_columns(catalog: &CompiledCatalog) -> Vec<(TableId, usize)> {
+    masking::unmarked_columns(&Vec::from_iter(catalog.policies().iter().cloned()), catalog)
+}
+
+/// Returns `after` with the attribute `PERSONAL` for the columns in which policies store personal data.
+pub(super) fn with_personal_columns(mut after: CompiledCatalog) -> CompiledCatalog {
+    // Other policies can read a new personal column, and copy it to further columns.
+    while let unmarked @ [_, ..] = &unmarked_personal_columns(&after)[..] {
+        let marked = CompiledCatalog::from(Arc::new(after.with_personal_columns(unmarked)));
+
+        // A deployed pack must keep compiling. The copy is then reported as a mistake instead.
+        if marked.policies().iter().count() < after.policies().iter().count() {
+            break;
+        }
+        after = marked;
+    }
+
+    after
+}
+
+/// Rejects a statement that removes `PERSONAL` from a column into which a policy still copies personal data.
+/// `requested` is the result of the statement, and `after` that of [`with_personal_columns`].
+pub(super) fn check_unmasking(
+    before: &Catalog,
+    requested: &Catalog,
+    after: &Catalog,
+) -> Result<(), SchemaChangeError> {
+    let is_personal = |table: &TableDef, name: &str| Some(table.columns[table.column(name)?].personal);
+    for ((old, wanted), new) in before.tables.iter().zip(&requested.tables).zip(&after.tables) {
+        for name in old.columns.iter().filter(|column| column.personal).map(|column| &column.name) {
+            if is_personal(wanted, name) == Some(false) && is_personal(new, name) == Some(true) {
+                return Err(SchemaChangeError::Declaration(format!(
+                    "{}.{name} must stay PERSONAL, because a policy stores personal data in it; change the \
+                     policy or the source column first",
+                    old.name
+                )));
+            }
+        }
+    }
+
+    Ok(())
 }
 
 /// Returns `after`, the successor of `before`, with the derived and decision tables that its rules need.

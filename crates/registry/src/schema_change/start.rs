@@ -121,12 +121,18 @@ impl SchemaChange {
             check_compiled_tables(registry.declared(), store.catalog())?;
         }
 
-        if declared.iter().eq(last.iter().filter(|(key, _)| !key.starts_with(FILES_SINCE))) {
+        let before = store.catalog().clone();
+        let is_unchanged = declared.iter().eq(last.iter().filter(|(key, _)| !key.starts_with(FILES_SINCE)));
+        if is_unchanged && !before.tables.iter().any(|table| table.has_personal()) {
             return Ok(None);
         }
 
-        let before = store.catalog().clone();
+        // An earlier release may have left the copies of personal columns unmasked.
         let _models = stored_models::load(store);
+        if is_unchanged && super::derived::unmarked_personal_columns(&before.clone().into()).is_empty() {
+            return Ok(None);
+        }
+
         let mut start = StartupPlan::new(store, &declared, &last);
         for pack in registry.declared().packs.iter() {
             start.add_pack(pack, skipped.contains(&pack.name), configured_us, now_us);

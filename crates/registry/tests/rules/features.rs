@@ -3,7 +3,7 @@
 use super::operations::Harness;
 use serde_json::{Value as Json, json};
 use tollgate_casework::explanation;
-use tollgate_registry::{Registry, pack_tests, registry::check_pack};
+use tollgate_registry::{Registry, pack_tests};
 use tollgate_rules::masking;
 use tollgate_schema::{catalog::PackDef, value::Value};
 
@@ -170,12 +170,11 @@ fn explanation_masks_only_personal_features() {
     // A delayed rule must not keep the decision from observing the features.
     let delayed = "[alerts]\nstream = 'paid'\n[[rule]]\nname = 'later'\nwhen = 'regular'\nafter = '1h'";
     let pack = pack(delayed, &[("cents BIGINT", "cents BIGINT PERSONAL")]);
-    let errors = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
-    assert!(errors.iter().any(|error| error.message.contains("PAID.MEAN stores it unmasked")), "{errors:?}");
-
-    let personal = [("cents BIGINT", "cents BIGINT PERSONAL"), ("mean FLOAT", "mean FLOAT PERSONAL")];
-    let pack = self::pack(delayed, &personal);
     let mut harness = Harness::new(&pack);
+    let catalog = harness.0.catalog().clone();
+    let paid = catalog.table(catalog.find("PAID").unwrap());
+    assert!(paid.columns[paid.column("MEAN").unwrap()].personal);
+
     for id in 1..3 {
         call(&mut harness, "Pay", id, Some(id));
     }

@@ -81,15 +81,19 @@ fn duplicate_body_column_is_rejected() {
 }
 
 #[test]
-fn unmaskable_personal_values_are_reported() {
+fn column_that_stores_a_personal_reason_becomes_personal() {
     let later = "[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\nreason = 'Of {kind}'\n[alerts]\nstream = 'outbox'";
-    let alerting = with_ddl(edited("", "", later), STREAM);
+    let pack = with_personal(with_ddl(edited("", "", later), STREAM), "kind VARCHAR(8)");
+    assert_eq!(diagnostics(&pack), "");
+
+    let registry = Registry::new().pack(&pack).unwrap();
+    let outbox = registry.catalog().table(registry.catalog().find("OUTBOX").unwrap());
+    assert_eq!(Vec::from_iter(outbox.columns.iter().map(|column| column.personal)), [false, false, true]);
+}
+
+#[test]
+fn unmaskable_personal_values_are_reported() {
     for (pack, column, expected) in [
-        (
-            alerting,
-            "kind VARCHAR(8)",
-            "error: a reason or severity includes a personal column, but OUTBOX.REASONS",
-        ),
         (
             edited("time = 'at'", "time = 'at', id = 'kind'", ""),
             "kind VARCHAR(8)",

@@ -197,6 +197,19 @@ impl PersonalNames {
         self
     }
 
+    /// Returns whether an output of `policy` can contain a personal value.
+    pub(super) fn includes(&self, policy: &Policy, field: OutputField) -> bool {
+        match field {
+            OutputField::Value(index) => self.occurs_in(&policy.event.names[index]),
+            OutputField::Computed(key, _) => {
+                policy.logic.computed_text(key).is_some_and(|text| self.occurs_in(text))
+            }
+            OutputField::Reasons | OutputField::Customer => self.has_personal_reason,
+            OutputField::Severity => self.has_personal_severity,
+            _ => false,
+        }
+    }
+
     /// Returns whether an expression contains a personal name.
     pub fn occurs_in(&self, expression: &str) -> bool {
         self.masks_all

@@ -3,19 +3,22 @@
 //! Masking operates on the JSON of decisions, explanations, histories, and ledger and list entries. Each
 //! decision is masked according to the [`Exposure`] of the ruleset that made it.
 
+mod copies;
 mod exposure;
 
+pub use copies::{is_personal_list, is_personal_list_use, unmarked_columns};
 pub use exposure::{Exposure, PersonalNames};
 
 use crate::{
     Policies,
     event_reader::{EventReader, EventReaders},
-    model::{ColumnSource, OutputField, Policy, Ruleset},
+    model::{Policy, Ruleset},
     runtime::lists,
 };
 use exposure::tables_of;
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use tollgate_procedures::sql::unmasked_copy;
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     mask::{self, PersonalReads, STARS},
@@ -32,63 +35,12 @@ pub(crate) fn leaks(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
         return BTreeSet::new();
     }
 
-    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.column_sources));
-    let decision_outputs = event
-        .into_iter()
-        .chain(policy.outputs.publish.iter().map(|(stream, column_sources)| (*stream, column_sources)));
-
-    // The rules that decide an event write alerts only when a late event makes them run again.
-    let alerting = policy.with_follow_ups().filter(|rules| {
-        let decides = std::ptr::eq(*rules, policy) && policy.trigger.schedule.is_none();
-        !decides || policy.outputs.alerts_if_late
-    });
-    let alert_outputs = alerting.filter_map(|rules| {
-        let (stream, column_sources) = rules.outputs.alerts.as_ref()?;
-        Some((rules, (*stream, column_sources)))
-    });
-
-    let mut found = BTreeSet::new();
-    for (rules, (table, column_sources)) in
-        decision_outputs.map(|output| (policy, output)).chain(alert_outputs)
-    {
-        let personal = PersonalNames::for_policy(rules, catalog);
+    // A schema change marks these columns, unless that would keep a pack from compiling.
+    let unmarked = copies::unmarked_columns_of(policy, catalog).into_iter().map(|(table, position)| {
         let table = catalog.table(table);
-        let is_copy = |source: &ColumnSource| match source {
-            ColumnSource::Output(OutputField::Reasons | OutputField::Customer) => {
-                personal.has_personal_reason
-            }
-            ColumnSource::Output(OutputField::Severity) => personal.has_personal_severity,
-            _ => false,
-        };
-
-        for (column, source) in
-            table.columns.iter().zip(column_sources).filter(|(column, _)| !column.personal)
-        {
-            if let ColumnSource::Output(OutputField::Computed(key, _)) = source
-                && let Some(text) = rules.logic.computed_text(*key).filter(|text| personal.occurs_in(text))
-            {
-                found.insert(format!(
-                    "`{text}` derives from a personal column, but {}.{} stores it unmasked; declare that \
-                     column PERSONAL too",
-                    table.name, column.name
-                ));
-            }
-        }
-
-        let unmasked = table
-            .columns
-            .iter()
-            .zip(column_sources)
-            .filter(|(column, source)| is_copy(source) && !column.personal);
-
-        found.extend(unmasked.map(|(column, _)| {
-            format!(
-                "a reason or severity includes a personal column, but {}.{} stores it unmasked; declare \
-                 that column PERSONAL too",
-                table.name, column.name
-            )
-        }));
-    }
+        unmasked_copy(&format!("{}.{}", table.name, table.columns[position].name))
+    });
+    let mut found = BTreeSet::from_iter(unmarked);
 
     let time = &policy.event.names[policy.event.time];
     if policy.trigger.schedule.is_none() && PersonalNames::for_policy(policy, catalog).occurs_in(time) {
@@ -170,18 +122,9 @@ pub fn response_reads(policy: &Policy, catalog: &Catalog, is_dry_run: bool) -> P
     }
 
     let personal = PersonalNames::for_policy(policy, catalog);
-    let is_personal = |field: &OutputField| match *field {
-        // A repeated event returns the stored values, which the caller may not have sent.
-        OutputField::Value(index) => personal.occurs_in(&policy.event.names[index]),
-        OutputField::Computed(key, _) => {
-            policy.logic.computed_text(key).is_some_and(|text| personal.occurs_in(text))
-        }
-        OutputField::Reasons | OutputField::Customer => personal.has_personal_reason,
-        OutputField::Severity => personal.has_personal_severity,
-        _ => false,
-    };
 
-    if policy.outputs.response.iter().any(|(_, field)| is_personal(field))
+    // A repeated event returns the stored values, which the caller may not have sent.
+    if policy.outputs.response.iter().any(|(_, field)| personal.includes(policy, *field))
         || is_dry_run && has_personal_features(policy, catalog)
     {
         reads.add_source(&format!("the response of {}", policy.id.full_name));

@@ -236,7 +236,7 @@ pub struct Ledger {
     pub decays: bool,
     pub max_points: i64,
     pub(crate) max_points_per_day: Option<i64>,
-    pub(crate) counterpart: Option<String>,
+    pub counterpart: Option<String>,
 }
 
 /// The [decision tables](tollgate_schema::decision_tables) of a policy's event table. The IDs are

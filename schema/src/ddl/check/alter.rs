@@ -63,24 +63,9 @@ impl Builder {
         self.rebuild_catalog(&statements, alter)
     }
 
-    /// Appends a nullable column to a stream. Its published rows are immutable, so nothing else can change.
+    /// Appends a nullable column to a stream, or changes its masking. Its rows are already published, so
+    /// nothing else can change.
     fn alter_stream(&mut self, stream: &TableDef, alter: &AlterTable) -> Result<()> {
-        let column = match &alter.change {
-            TableChange::AddColumn { column, constraints, before: None }
-                if column.nullable && constraints.keys.is_empty() && constraints.checks.is_empty() =>
-            {
-                column
-            }
-            _ => {
-                let message = format!(
-                    "cannot alter stream {} in this way because published rows are immutable: you can only \
-                     add a nullable column at the end",
-                    stream.name
-                );
-                return Err(DdlError::at(alter.name.at, message));
-            }
-        };
-
         let mut statements = read::statements(&render(&self.catalog))?;
         let create = statements.iter_mut().find_map(|statement| match statement {
             Statement::CreateStream(create) if create.name.text == stream.name => Some(create),
@@ -88,11 +73,28 @@ impl Builder {
         });
         let create = create.expect("the rendered catalog contains the stream");
 
-        let last = stream.columns.iter().map(|column| column.added).max().unwrap_or(0);
-        let added = if self.stable_ids { last.saturating_add(1) } else { last };
-        create.columns.push(Column { added, ..column.clone() });
+        match &alter.change {
+            TableChange::AddColumn { column, constraints, before: None }
+                if column.nullable && constraints.keys.is_empty() && constraints.checks.is_empty() =>
+            {
+                let last = stream.columns.iter().map(|column| column.added).max().unwrap_or(0);
+                let added = if self.stable_ids { last.saturating_add(1) } else { last };
+                create.columns.push(Column { added, ..column.clone() });
+                self.warn_about_numeric(column);
+            }
+            TableChange::SetPersonal { column, personal } => {
+                create.columns[find_column(stream, column)?].personal = *personal;
+            }
+            _ => {
+                let message = format!(
+                    "cannot alter stream {} in this way because published rows are immutable: you can only \
+                     add a nullable column at the end, or use SET [NOT] PERSONAL",
+                    stream.name
+                );
+                return Err(DdlError::at(alter.name.at, message));
+            }
+        }
 
-        self.warn_about_numeric(column);
         self.rebuild_catalog(&statements, alter)
     }
 
