@@ -34,6 +34,7 @@ dpkg-query -L $packages | sed -n -E 's,^/(bin|sbin|lib|lib64)(/|$),/usr&,; s,^/(
 mkdir -p dev var/lib/dpkg/info var/lib/dpkg/updates
 : > dev/null
 chmod a+w dev/null
+cp --archive /dev/urandom dev
 cp /usr/share/base-passwd/passwd.master etc/passwd
 cp /usr/share/base-passwd/group.master etc/group
 dpkg-query --status $packages > var/lib/dpkg/status

@@ -10,10 +10,12 @@ use std::{
     process::Command,
 };
 use tempfile::TempDir;
+use tollgate_client::Credentials;
 
 const UNIT: &str = "usr/lib/systemd/system/tollgate.service";
 const ENABLING_LINK: &str = "etc/systemd/system/multi-user.target.wants/tollgate.service";
 const CONFIG: &str = "etc/tollgate/tollgate.toml";
+const PASSWORD: &str = "etc/tollgate/admin-password";
 
 struct System(TempDir);
 
@@ -66,6 +68,10 @@ impl System {
         let mut server =
             server_in(&self.path(""), &user, &value("ExecStart=").split(' ').collect::<Vec<_>>());
 
+        if let Ok(password) = fs::read_to_string(self.path(PASSWORD)) {
+            server.credentials = Credentials { user: "admin".into(), password, ..Credentials::default() };
+        }
+
         server.restart();
         server
     }
@@ -86,6 +92,10 @@ fn data_survives_upgrade_and_purge() {
     let owners = system.run("stat --format '%U:%G %a' /etc/tollgate /var/lib/tollgate /usr/bin/tollgate");
     assert_eq!(owners, "root:tollgate 750\ntollgate:tollgate 700\nroot:root 755\n");
 
+    assert_eq!(system.run(&format!("stat --format '%U:%G %a' /{PASSWORD}")), "root:tollgate 640\n");
+    let password = read(system.path(PASSWORD));
+    assert_eq!(password.len(), 48);
+
     let config = tollgate_config::Config::load(Some(&system.path(CONFIG))).unwrap();
     assert!(
         [config.listen.volt, config.listen.http, config.listen.kafka]
@@ -94,6 +104,7 @@ fn data_survives_upgrade_and_purge() {
     );
 
     let mut server = system.start();
+    assert_eq!(server.post("/api/v1/sql", r#"{"sql": "SELECT 1"}"#).status, 401);
     enable_metro(&mut server, &system.path(CONFIG));
     load(&server);
     assert!(tap(&server, 0).contains("Remaining Balance: 7.50"));
@@ -103,12 +114,14 @@ fn data_survives_upgrade_and_purge() {
     let edited_config = format!("four_eyes = true\n{}", read(system.path(CONFIG)));
     write(system.path(CONFIG), &edited_config);
     fs::remove_file(system.path(ENABLING_LINK)).unwrap();
-    system.run(&format!(
+    system.run(
         "dpkg-deb --raw-extract /tollgate.deb /next; sed -i 's/^Version: .*/&+1/' /next/DEBIAN/control
-         echo '# new' >> /next/{CONFIG}; dpkg-deb -Znone --build /next /next.deb"
-    ));
+         echo '# new' >> /next/usr/share/tollgate/initial.toml
+         dpkg-deb -Znone --build /next /next.deb",
+    );
     system.dpkg("--force-confdef --install /next.deb", "restart");
     assert_eq!(read(system.path(CONFIG)), edited_config);
+    assert_eq!(read(system.path(PASSWORD)), password);
     assert!(!system.path(ENABLING_LINK).is_symlink());
     assert!(server.stop().success());
 
@@ -125,6 +138,29 @@ fn data_survives_upgrade_and_purge() {
     system.dpkg("--install /tollgate.deb", "start");
     assert!(system.path(ENABLING_LINK).is_symlink());
     assert!(tap(&system.start(), 2).contains("Remaining Balance: 2.50"));
+    assert_ne!(read(system.path(PASSWORD)), password);
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn upgrade_keeps_a_server_without_users_open() {
+    if !can_chroot() {
+        return;
+    }
+
+    // Release 0.1.0 had a conffile without users.
+    let system = System::new();
+    system.run(&format!(
+        "dpkg-deb --raw-extract /tollgate.deb /old; sed -i 's/^Version: .*/&~1/' /old/DEBIAN/control
+         sed '/^# Every port/,$d' /old/usr/share/tollgate/initial.toml > /old/{CONFIG}
+         echo /{CONFIG} > /old/DEBIAN/conffiles; dpkg-deb -Znone --build /old /old.deb"
+    ));
+    system.dpkg("--install /old.deb", "start");
+    let config = read(system.path(CONFIG));
+
+    system.dpkg("--install /tollgate.deb", "restart");
+    assert_eq!(read(system.path(CONFIG)), config);
+    assert_eq!(system.start().post("/api/v1/sql", r#"{"sql": "SELECT 1"}"#).status, 200);
 }
 
 #[test]

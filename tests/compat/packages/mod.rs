@@ -110,7 +110,7 @@ fn load(server: &Server) {
 /// Taps card 1 at an entry gate on `day` and returns the response body.
 fn tap(server: &Server, day: i64) -> String {
     let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + day * 86_400_000);
-    server.post("/api/v1/procedures/ValidateEntry", &body).body
+    server.request(&server.credentials, "POST", "/api/v1/procedures/ValidateEntry", &body).unwrap().body
 }
 
 #[test]

@@ -6,12 +6,11 @@ use anyhow::{Context as _, Result};
 use std::{fs, process::Command};
 
 /// The files in `packaging/debian` and their destinations in the package.
-const FILES: [(&str, &str); 6] = [
-    ("conffiles", "DEBIAN/conffiles"),
+const FILES: [(&str, &str); 5] = [
     ("postinst", "DEBIAN/postinst"),
     ("prerm", "DEBIAN/prerm"),
     ("postrm", "DEBIAN/postrm"),
-    ("tollgate.toml", "etc/tollgate/tollgate.toml"),
+    ("tollgate.toml", "usr/share/tollgate/initial.toml"),
     ("tollgate.service", "usr/lib/systemd/system/tollgate.service"),
 ];
 
@@ -42,6 +41,9 @@ pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     for (from, to) in FILES {
         copy(&release.sources.join("packaging/debian").join(from), &tree.join(to))?;
     }
+
+    // The configuration is not a conffile, because an upgrade must not give an existing server a password.
+    fs::create_dir_all(tree.join("etc/tollgate"))?;
 
     let listing = capture_stdout(Command::new("find").args(["usr", "-type", "f"]).current_dir(&tree))?;
     let mut files: Vec<&str> = listing.lines().collect();
