@@ -2,8 +2,8 @@
 
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, transfer},
-    http, lake, programs, scale, wait,
+    cluster::{Cluster, run_cli, transfer},
+    files, http, lake, programs, scale, wait,
 };
 use serde_json::json;
 use std::{fs, path::Path};
@@ -102,4 +102,38 @@ fn backlog_survives_snapshot_transfer_and_failover() {
 
     fs::remove_file(&destination).unwrap();
     check_export(&cluster.nodes[late], &destination);
+}
+
+#[test]
+fn erasure_blanks_stream_rows_in_the_data_files() {
+    let mut server = Server::with(&settings(None));
+    let schema = "CREATE TABLE pays (who VARCHAR(20) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE pays ON COLUMN who; CREATE INDEX of_who ON pays (who, at);
+        CREATE STREAM outbox PARTITION ON COLUMN shop EXPORT TO TARGET far
+            (shop INTEGER NOT NULL, who VARCHAR(20));";
+    let policy = "policy = 'pays'\nevent = { table = 'pays', time = 'at' }\nentities.user = 'who'
+        otherwise.action = 'PASS'";
+    server.post_ok("/api/v1/packs/shop", &json!({ "files": { "schema.sql": schema, "pays.toml": policy } }));
+
+    // Compression leaves these names intact, because they share no substring with other data.
+    let erased = "QzXwVuKjHgFy";
+    let retained = "MnBpLoRtGcWe";
+    let insert = format!("INSERT INTO outbox VALUES (0, '{retained}'), (0, '{erased}'), (0, 'last')");
+    server.post_ok("/api/v1/sql", &json!({ "sql": insert }));
+    fill(&server);
+
+    let is_on_disk = || {
+        let metrics = http::get(server.http, "/metrics").expect("a response").body;
+        metrics.contains("tollgate_table_disk_rows{table=\"OUTBOX\"} 2\n")
+    };
+    wait::until_true(is_on_disk).expect("the first two rows move to disk");
+    assert!(run_cli(&server, &["rules", "erase", "shop", "user", erased]).contains("OUTBOX: 1 blanked"));
+
+    server.kill();
+    let contents = files::contents(&server.data_directory());
+    assert!(!contents.contains(erased) && contents.contains(retained));
+
+    server.restart();
+    let result = server.post_ok("/api/v1/sql", &json!({ "sql": "SELECT who FROM outbox" }));
+    assert_eq!(result["results"][0]["rows"], json!([[retained], [null], ["last"]]));
 }

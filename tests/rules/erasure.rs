@@ -68,9 +68,8 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
     let printed = erase(&server, &["--keep-files"]);
     assert!(printed.contains("TOLLGATE_REPLIES: 450 deleted") && files_contain(&server, JANE), "{printed}");
 
-    let printed = erase(&server, &["--trim-streams"]);
+    let printed = erase(&server, &[]);
     assert!(printed.contains("was purged from the log"), "{printed}");
-    assert!(!printed.contains("remaining") && !printed.contains("the key remains"), "{printed}");
 
     server.kill();
     assert_eq!((files_contain(&server, JANE), files_contain(&server, JOHN)), (false, true));
@@ -100,12 +99,10 @@ fn erasure_preserves_decisions_and_points_of_others() {
     assert_eq!(spend("ruth", 3, 100), "PASS");
 
     rules("ledger give wallet.heat ruth 10");
-    let printed = rules("erase wallet wallet ruth --keep-files");
-    assert!(
-        printed.contains("TOLLGATE_DECISIONS: 1 deleted")
-            && printed.contains("audit log: the key remains in 2 rows;"),
-        "{printed}"
-    );
+    let subject = json!({ "entity": "wallet", "key": "ruth", "keep_files": true }).to_string();
+    let reply = server.request(&server.credentials, "POST", "/api/v1/packs/wallet/erase", &subject).unwrap();
+    assert!(reply.body.contains("data remains in:\\nthe audit log, in 2 of its rows"), "{}", reply.body);
+    assert!(rules("ledger show wallet.heat ruth").contains("ruth has a balance of 0"));
     assert!(run_cli(&server, &["explain", "3"]).contains("BLOCK"));
     assert!(rules("erase wallet device 3 --keep-files").contains("SPENDS: 1 deleted"));
     assert!(rules("ledger show wallet.heat tom").contains("tom has a balance of 70"));
@@ -122,10 +119,10 @@ fn erasure_finds_the_key_in_stream_reasons() {
     let body = json!({ "user_id": JOHN, "pay_id": 1, "note": JANE }).to_string();
     assert_eq!(server.post("/pay", &body).status, 200);
 
-    let erase = |option| run_cli(&server, &["rules", "erase", "pays", "payee", JANE, option]);
-    assert!(erase("--keep-files").contains("OUTBOX: 1 remaining"));
+    assert!(run_cli(&server, &["rules", "erase", "pays", "payee", JANE]).contains("OUTBOX: 1 blanked"));
+    let rows = server.post_ok("/api/v1/sql", &json!({ "sql": "SELECT * FROM outbox" }));
+    assert_eq!(rows["results"][0]["rows"], json!([[JOHN, "paid to ****"]]));
 
-    erase("--trim-streams");
     server.kill();
     assert!(!files_contain(&server, JANE));
 }
@@ -144,7 +141,7 @@ fn offline_node_purges_its_files_when_it_rejoins() {
     wait::until_true(|| cluster.nodes.iter().all(has_both)).expect("both users replicate");
     cluster.nodes[offline].kill();
 
-    let printed = erase(&cluster.nodes[follower], &["--trim-streams"]);
+    let printed = erase(&cluster.nodes[follower], &[]);
     assert!(printed.contains(&format!("node {offline} is unreachable")), "{printed}");
 
     for (index, node) in cluster.nodes.iter().enumerate() {

@@ -4,6 +4,7 @@
 mod api_keys;
 mod audit;
 mod cluster;
+mod copies;
 mod logins;
 mod masks;
 mod permissions;

@@ -238,7 +238,7 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
         assert!(masked.body.contains("\"EVENT_ID\":\"jane") && !masked.body.contains('@'), "{}", masked.body);
         assert!(clear.body.contains("jane@example"));
     }
-    let erase = json!({ "entity": "buyer", "key": "jane@example", "trim_streams": true, "keep_files": true });
+    let erase = json!({ "entity": "buyer", "key": "jane@example", "keep_files": true });
     assert!(send("admin", "POST", "packs/shop/erase", &erase).body.contains("\"TOLLGATE_DELIVERIES\":2"));
 
     let left =

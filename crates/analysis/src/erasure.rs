@@ -1,17 +1,27 @@
-//! Data erasure: finds and deletes the rows that a pack stores about one entity (the *subject*). A second
-//! search that finds nothing verifies the erasure. This module does not modify the WAL, snapshots or backups.
+//! Data erasure: finds and removes what a pack stores about one entity (the *subject*). A second search that
+//! finds nothing verifies the erasure. This module does not modify the WAL, snapshots or backups.
 //!
 //! The rows in memory are scanned, whereas those on disk are looked up by key wherever an index allows it.
-//! Matches are deleted in small batches while the search runs.
+//! Matches are deleted or blanked in small batches while the search runs.
 
 mod decisions;
+mod entries;
 mod lake;
+mod streams;
+mod text;
+mod views;
+
+pub use lake::ErasedKey;
+pub use streams::BlankedRow;
+pub use text::RecordFilter;
 
 use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use decisions::DecisionIds;
-pub use lake::ErasedKey;
+use entries::PersonalEntries;
+use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
+use text::{WORD_BYTES_MIN, has_key, has_word, is_distinctive, mentions};
 use tollgate_casework::{
     comments::{self, CommentKind, words},
     search::indexer,
@@ -20,13 +30,10 @@ use tollgate_casework::{
 use tollgate_procedures::{
     abort::Abort,
     builtin::{
-        exports, replies,
+        replies,
         tables::{
-            TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateBacklogEntries,
-            TollgateBacklogEntriesRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
-            TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers,
-            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRepliesRef, TollgateSessions,
-            TollgateSessionsRef,
+            TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
+            TollgateDeliveriesRef, TollgateRepliesRef, TollgateSessions, TollgateSessionsRef,
         },
     },
     procedure::Procedure,
@@ -36,30 +43,28 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     compile::reason_templates,
-    model::{EntityPath, ListUse, SystemTables, clip, text_of},
+    model::{EntityPath, SystemTables, clip, text_of},
     parse_id,
-    runtime::{cases, decision_ids, lists, system_tables::id_of},
+    runtime::{cases, decision_ids, system_tables::id_of},
 };
 use tollgate_schema::{
-    catalog::{Catalog, GroupExpr, PackDef, TableDef, TableId, TableKind},
+    catalog::{Catalog, ColumnDef, PackDef, TableDef, TableId},
     decision_tables::{DecisionRow, DecisionTable},
     fingerprint::fingerprint,
-    record::column_value,
+    mask::blank,
+    record::{column_value, decode_row},
     row::RowRef,
     suggest::did_you_mean,
     types::Type,
     value::Value,
 };
 use tollgate_storage::{
-    Store, dynamic, key, replicated,
+    ReadSnapshot, Store, dynamic, key, replicated,
     tier::{RowStream, TableReader},
 };
 
 /// The number of rows per transaction. It is small because the transaction blocks all partitions.
 const BATCH_ROWS: usize = 128;
-
-/// The minimum key length for free-text search. Shorter keys would match by coincidence.
-const WORD_BYTES_MIN: usize = 5;
 
 message! {
     /// A row that refers to the subject.
@@ -68,44 +73,20 @@ message! {
         table: u16,
         fixed: Bytes,
         tail: Bytes,
+        /// Whether it is a list or ledger entry that loses only its reason.
+        is_kept: bool,
     }
 }
 
 system_call! {
-    /// Deletes the given rows, skipping any that no longer exist.
+    /// Deletes or blanks the given rows, skipping any that no longer exist.
     Erase("@Erase") -> () {
         /// The fingerprint of the catalog at the time of the search.
         fingerprint: u32,
         matches: Vec<MatchedRow>,
+        blanks: Vec<BlankedRow>,
         /// The keys to remove from Parquet exports.
         keys: Vec<ErasedKey>,
-    }
-}
-
-message! {
-    /// The last row in a stream partition that refers to the subject.
-    struct MatchedStreamRow {
-        partition: u16,
-        stream: u16,
-        offset: u64,
-    }
-}
-
-message! {
-    /// An export that consumes a stream.
-    struct Exporter {
-        export: String,
-        stream: String,
-    }
-}
-
-system_call! {
-    /// Trims streams up to and including the given rows, but keeps rows that have not been exported. Returns
-    /// the number of rows removed.
-    EraseFromStreams("@EraseFromStreams") -> u64 {
-        fingerprint: u32,
-        matches: Vec<MatchedStreamRow>,
-        exporters: Vec<Exporter>,
     }
 }
 
@@ -113,17 +94,39 @@ system_call! {
 #[derive(Default)]
 pub struct ErasureMatches {
     pub fingerprint: u32,
-    /// Whether any row was deleted.
-    pub has_deleted: bool,
-    /// The number of matching rows per table.
+    /// Whether any row was deleted or blanked.
+    pub has_changed: bool,
+    /// The number of deleted rows per table.
     pub in_tables: BTreeMap<String, u64>,
-    /// The number of matching rows, per stream or view, that cannot be deleted individually. Stream rows
-    /// cannot, because consumers rely on their offsets. Neither can the groups of a view over a stream, if
-    /// the view spans partitions or counts distinct values.
-    pub in_streams: BTreeMap<String, u64>,
-    pub stream_ends: Vec<MatchedStreamRow>,
-    /// The number of audit events that may mention the subject.
-    pub in_audit_log: u64,
+    /// The number of rows per stream or table that stay, without the subject's values.
+    pub blanked: BTreeMap<String, u64>,
+    /// The number of groups per view that retain the subject's data and cannot be deleted.
+    pub left_in_views: BTreeMap<String, u64>,
+    /// The number of rows per table that have the key in a personal column, but may be someone else's.
+    pub left_in_tables: BTreeMap<String, u64>,
+    /// The number of audit events that mention the subject.
+    pub left_in_audit_log: u64,
+    /// The test for the subject's dead letters, which the caller must search.
+    pub records: RecordFilter,
+}
+
+impl ErasureMatches {
+    fn report(&mut self, table: &TableDef, rows: u64) {
+        let left = if table.is_view() { &mut self.left_in_views } else { &mut self.left_in_tables };
+        if rows > 0 {
+            *left.entry(table.name.clone()).or_default() += rows;
+        }
+    }
+}
+
+/// The treatment of a row that has the subject's data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Remedy {
+    Delete,
+    /// Keeps a list or ledger entry of another entity, but not its reason.
+    ClearReason,
+    /// Only counts the row, which makes the erasure fail.
+    Report,
 }
 
 /// A callback that runs a call in the database.
@@ -134,6 +137,7 @@ struct Search<'a, 'v> {
     delete: Delete<'a>,
     /// The matches that have not been deleted yet.
     batch: Vec<MatchedRow>,
+    blanks: Vec<BlankedRow>,
     snapshot: &'a HistorySnapshot<'v>,
     progress: &'a mut dyn Progress,
     key: String,
@@ -221,12 +225,18 @@ pub fn run(
     let normalized = paths.iter().filter_map(|(_, path)| path.key(key).ok());
     let spellings = normalized.chain([first.literal_key(key).or_else(|_| first.key(key))?]);
     let columns = KeyColumns::new(&paths);
-    for key in BTreeSet::from_iter(spellings.map(|key| key.to_string())) {
+    let personal = PersonalEntries::new(policies, pack, snapshot.catalog());
+    let keys = BTreeSet::from_iter(spellings.map(|key| key.to_string()));
+    let fields = columns.all.iter().map(|name| name.to_string()).collect();
+    matches.records = RecordFilter { keys: keys.clone(), fields };
+
+    for key in keys {
         let word = is_searchable_in_reasons(&key, pack).then(|| key.clone());
         let mut search = Search {
             now_us,
             delete: &mut *delete,
             batch: Vec::new(),
+            blanks: Vec::new(),
             snapshot,
             progress: &mut *progress,
             key,
@@ -235,20 +245,17 @@ pub fn run(
         };
 
         let ids = search.find_decisions(policies, pack, &paths, &columns)?;
-        search.lists(
-            policies.of_pack(&pack.name).flat_map(|policy| &policy.sources.lists),
-            &columns.all,
-            &ids,
-        )?;
-        search.ledgers(policies, pack, &paths, &ids)?;
+        let entries = search.lists(policies, pack, &columns.all, &personal, &ids)?;
+        search.journal(&paths, &entries)?;
+        search.ledgers(policies, pack, &paths, &personal, &ids)?;
         search.replies(&paths, &ids)?;
         search.notifications(&pack.name, entity, &ids)?;
         search.comments(pack, entity)?;
         search.decisions(&ids)?;
 
         // The event rows come last, because the totals need their labels when a decision is deleted.
-        search.tables(pack, &columns)?;
-        search.delete_batch()?;
+        search.tables(policies, pack, &paths, &columns)?;
+        search.send_batch()?;
         search.audit_log()?;
         search.lake(policies, pack, &columns)?;
         matches = search.matches;
@@ -265,171 +272,55 @@ fn is_searchable_in_reasons(key: &str, pack: &PackDef) -> bool {
 }
 
 impl<'v> Search<'_, 'v> {
-    /// Searches the pack's tables. Tables of other packs are skipped, because a column with the same name may
-    /// identify a different entity.
-    fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
-        let catalog = self.snapshot.catalog();
-        let key = self.key.clone();
-
-        for id in key_columns.tables(catalog, pack)? {
-            let table = catalog.table(id);
-            let columns = key_columns.positions(id, table);
-
-            // An alert's reasons may mention an entity even if the stream has no column for it.
-            let texts =
-                if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
-            if (!columns.is_empty() || texts > 0) && !table.is_view() {
-                let is_match = |row: RowRef<'_>| {
-                    let value = |column| column_value(table, row, column);
-                    columns.iter().any(|column| is_key(&value(*column), &key))
-                        || (0..texts).any(
-                            |column| matches!(value(column), Value::Varchar(text) if has_word(&text, &key)),
-                        )
-                };
-
-                self.indexed_table(
-                    id,
-                    |_, reader| disk_rows_with_key(reader, table, &columns, &key),
-                    |_, row| is_match(row),
-                )?;
-
-                if table.is_stream() {
-                    self.groups(id, &columns)?;
-                }
-            }
-        }
-
-        Ok(())
-    }
-
-    /// Searches the views over a stream, whose groups outlive the stream's rows.
-    fn groups(&mut self, stream: TableId, columns: &[usize]) -> Result<(), Abort> {
-        let key = self.key.clone();
-        for (id, table) in (0..).zip(&self.snapshot.catalog().tables) {
-            let TableKind::View(view) = &table.kind else { continue };
-            let is_key_group =
-                |group: &GroupExpr| matches!(group, GroupExpr::Column(index) if columns.contains(index));
-            let groups: Vec<usize> =
-                (0..view.groups.len()).filter(|index| is_key_group(&view.groups[*index])).collect();
-            if view.source == stream && !groups.is_empty() {
-                self.table(id, |row| {
-                    groups.iter().any(|group| is_key(&column_value(table, row, *group), &key))
-                })?;
-            }
-        }
-
-        Ok(())
-    }
-
-    /// Searches for list entries that equal the key. Also finds entries that one of the subject's decisions
-    /// added, if the entry's reason mentions the key.
-    fn lists<'l>(
-        &mut self,
-        lists: impl Iterator<Item = &'l ListUse>,
-        columns: &BTreeSet<&str>,
-        decisions: &DecisionIds,
-    ) -> Result<(), Abort> {
-        let key = self.key.clone();
-        let word = self.word.clone();
-        let mut entries = Vec::new();
-        for list in
-            lists.filter(|list| columns.iter().any(|column| column.eq_ignore_ascii_case(&list.column)))
-        {
-            let forms = list.matching.entry_of_event(&key).into_iter().chain([key.clone()]);
-            entries.extend(forms.map(|entry| (&list.name, entry)));
-        }
-
-        let is_key =
-            |list: &str, entry: &str| entries.iter().any(|(name, form)| *name == list && form == entry);
-        self.table(self.snapshot.tables.table_id(TollgateLists::ID), |row| {
-            let row = TollgateListsRef::from(row);
-            let is_by_decision =
-                || lists::decision_of(row.author()).is_some_and(|id| decisions.contains(&id));
-            is_key(row.list(), row.entry()) || mentions(row.reason(), word.as_deref()) && is_by_decision()
-        })?;
-
-        let forms = BTreeSet::from_iter(entries.iter().map(|(_, form)| encode(form.as_bytes())));
-        for id in [TollgateFormerEntries::ID, TollgateBacklogEntries::ID] {
-            let table = self.snapshot.tables.table_id(id);
-            let definition = self.snapshot.catalog().table(table);
-            self.indexed_table(
-                table,
-                |_, reader| {
-                    let with_entry = reader.disk_lookup(definition.column("ENTRY")?)?;
-                    Some(Box::new(forms.iter().flat_map(move |form| with_entry(form))))
-                },
-                |_, row| {
-                    if id == TollgateFormerEntries::ID {
-                        let row = TollgateFormerEntriesRef::from(row);
-                        is_key(row.list(), row.entry())
-                    } else {
-                        let row = TollgateBacklogEntriesRef::from(row);
-                        is_key(row.list(), row.entry())
-                    }
-                },
-            )?;
-        }
-
-        Ok(())
-    }
-
-    fn ledgers(
+    /// Searches the pack's tables and streams. Those of other packs are skipped, because a column with the
+    /// same name may identify a different entity.
+    fn tables(
         &mut self,
         policies: &Policies,
         pack: &PackDef,
         paths: &[(&Policy, &EntityPath)],
-        ids: &DecisionIds,
+        key_columns: &KeyColumns<'_>,
     ) -> Result<(), Abort> {
+        let catalog = self.snapshot.catalog();
         let key = self.key.clone();
-        let word = self.word.clone();
-        let suppressions = paths
-            .iter()
-            .filter(|(_, path)| path.is_home)
-            .map(|(policy, _)| policy.sources.suppressions.clone());
-        let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
-        let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
 
-        // If a ledger has been removed from its pack, the entity type of its holders is unknown, so an equal
-        // key could belong to a merchant instead of an account. Match such entries by key alone only if the
-        // key is long and not a number.
-        let in_use = policies.ledger_names();
-        let is_distinctive = key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err();
+        // The streams come first, because some of their rows are found through the event rows.
+        let ids = key_columns.tables(catalog, pack)?;
+        for &id in ids.iter().filter(|id| catalog.table(**id).is_stream()) {
+            self.stream(id, paths, key_columns)?;
+        }
 
-        // Entries of other holders are retained unless they mention the subject.
-        let is_match = |row: RowRef<'_>| {
-            let entry = TollgateLedgersRef::from(row);
-            let mentions_subject =
-                || entry.counterpart() == Some(&key) || mentions(entry.reason(), word.as_deref());
-            let ledger = entry.ledger();
-            let is_by_decision = entry.decision().is_some_and(|id| ids.contains(id));
-            let is_from_other_pack = || {
-                let name = ledger.split('.').next().unwrap_or_default();
-                name != pack.name && policies.of_pack(name).next().is_some()
-            };
-            let is_orphaned =
-                || !in_use.contains(ledger) && (is_by_decision || is_distinctive && !is_from_other_pack());
+        let has_events =
+            |id| policies.iter().any(|policy| policy.event.table == id && policy.trigger.schedule.is_none());
+        for id in ids {
+            let table = catalog.table(id);
+            let mut columns = key_columns.positions(id, table);
+            let mut remedy = Remedy::Delete;
 
-            entry.holder() == key && (ledgers.contains(ledger) || is_orphaned())
-                || is_by_decision && mentions_subject()
-        };
+            // A procedure may have copied the key to a column of another name. Only the user can tell whose
+            // row that is. An event table has no such copies, and is too large to scan.
+            if columns.is_empty() && is_distinctive(&key) && !has_events(id) {
+                let is_copy = |column: &ColumnDef| {
+                    column.personal && matches!(column.column_type, Type::Varchar { .. })
+                };
+                columns
+                    .extend((0..table.columns.len()).filter(|position| is_copy(&table.columns[*position])));
+                remedy = Remedy::Report;
+            }
 
-        self.table(self.snapshot.tables.table_id(TollgateActiveLedgers::ID), is_match)?;
+            if !columns.is_empty() && !table.is_view() && !table.is_stream() {
+                let has_key = |row: RowRef<'_>| {
+                    columns.iter().any(|column| is_key(&column_value(table, row, *column), &key))
+                };
+                self.remedy_table(
+                    id,
+                    |_, reader| disk_rows_with_key(reader, table, &columns, &key),
+                    |_, row| has_key(row).then_some(remedy),
+                )?;
+            }
+        }
 
-        let table = self.snapshot.tables.table_id(TollgateLedgers::ID);
-        let definition = self.snapshot.catalog().table(table);
-        let holder = key.as_str();
-        self.indexed_table(
-            table,
-            |_, reader| {
-                let held = reader.disk_lookup(definition.column("HOLDER")?)?(&encode(holder.as_bytes()));
-                let by_decision = reader.disk_lookup(definition.column("DECISION")?)?;
-                let given = ids.iter().flat_map(move |(_, id)| by_decision(&encode(&id)));
-                let to_others =
-                    given.filter(move |row| TollgateLedgersRef::from(row.row()).holder() != holder);
-                Some(Box::new(held.chain(to_others)))
-            },
-            |_, row| is_match(row),
-        )
+        Ok(())
     }
 
     /// Searches the built-in streams and the undelivered webhook messages.
@@ -437,24 +328,44 @@ impl<'v> Search<'_, 'v> {
         let key = self.key.clone();
         let word = self.word.clone();
         let catalog = self.snapshot.catalog();
-        let is_match = |body: &str| {
-            let data = &serde_json::from_str::<serde_json::Value>(body).unwrap_or_default()["data"];
+        let data_of = |body: &str| serde_json::from_str::<Json>(body).unwrap_or_default()["data"].take();
+        let is_own = |data: &Json| {
             let is_subject = data["entity"] == entity && data["entity_key"] == clip(&key);
 
             // Another customer's decision can have the same ID.
             let id = data["decision_id"].as_str().and_then(parse_id);
             let is_by_decision = data["entity"] != entity && id.is_some_and(|id| ids.contains(&id));
-            is_by_decision
-                || data["pack"] == pack && (is_subject || mentions(data["reasons"].as_str(), word.as_deref()))
+            is_by_decision || data["pack"] == pack && is_subject
         };
+        let is_mentioned =
+            |data: &Json| data["pack"] == pack && mentions(data["reasons"].as_str(), word.as_deref());
 
         for event in EventType::ALL {
-            let Some(stream) = catalog.find(event.stream()) else { return Ok(()) };
-            self.table(stream, |row| is_match(&event.render(0, row).1))?;
+            let Some(id) = catalog.find(event.stream()) else { return Ok(()) };
+            let stream = catalog.table(id);
+            let positions =
+                |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| stream.column(name)));
+            let texts = positions(&["SEVERITY", "REASONS"]);
+            let identifiers = positions(&["DECISION_ID", "EVENT_ID", "ENTITY_KEY", "CASE_ID"]);
+
+            // The other columns stay, so that a row still makes a valid webhook message.
+            self.blank_rows(id, |row| {
+                let data = data_of(&event.render(0, row).1);
+                if !is_own(&data) {
+                    return is_mentioned(&data).then(|| streams::redacted(stream, row, &key, &texts))?;
+                }
+
+                let mut values = decode_row(stream, row);
+                for &column in texts.iter().chain(&identifiers) {
+                    values[column] = blank(&stream.columns[column]);
+                }
+                Some(values)
+            })?;
         }
 
         self.table(self.snapshot.tables.table_id(TollgateDeliveries::ID), |row| {
-            is_match(TollgateDeliveriesRef::from(row).payload())
+            let data = data_of(TollgateDeliveriesRef::from(row).payload());
+            is_own(&data) || is_mentioned(&data)
         })
     }
 
@@ -517,11 +428,12 @@ impl<'v> Search<'_, 'v> {
 
     /// Counts matching audit events. They cannot be deleted, because the audit log is a hash chain.
     fn audit_log(&mut self) -> Result<(), Abort> {
+        let Some(word) = &self.word else { return Ok(()) };
         let stream = self.snapshot.tables.table_id(TollgateAudit::ID);
         for row in self.snapshot.snapshots_for(stream).iter().flat_map(|view| view.stream_rows(stream)) {
             let row = TollgateAuditRef::from(row.row());
             self.progress.step()?;
-            self.matches.in_audit_log += u64::from(has_word(row.subject(), &self.key));
+            self.matches.left_in_audit_log += u64::from(has_key(row.subject(), word));
         }
         Ok(())
     }
@@ -530,21 +442,21 @@ impl<'v> Search<'_, 'v> {
         self.indexed_table(table, |_, _| None, |_, row| is_match(row))
     }
 
-    fn delete_batch(&mut self) -> Result<(), Abort> {
-        if self.batch.is_empty() {
+    fn send_batch(&mut self) -> Result<(), Abort> {
+        if self.batch.is_empty() && self.blanks.is_empty() {
             return Ok(());
         }
 
-        self.matches.has_deleted = true;
+        self.matches.has_changed = true;
         (self.delete)(Erase {
             fingerprint: self.matches.fingerprint,
             matches: std::mem::take(&mut self.batch),
+            blanks: std::mem::take(&mut self.blanks),
             keys: Vec::new(),
         })
     }
 
-    /// Searches a table in each partition. `look_up` returns the disk rows that may match, or `None` if they
-    /// must all be scanned.
+    /// Like [`Search::remedy_table`], but deletes all matching rows.
     fn indexed_table<'r>(
         &mut self,
         table: TableId,
@@ -554,61 +466,86 @@ impl<'v> Search<'_, 'v> {
     where
         'v: 'r,
     {
+        self.remedy_table(table, look_up, |partition, row| is_match(partition, row).then_some(Remedy::Delete))
+    }
+
+    /// Searches a table or view in each partition. See [`rows_of`] for `look_up`.
+    fn remedy_table<'r>(
+        &mut self,
+        table: TableId,
+        look_up: impl Fn(u16, TableReader<'r>) -> Option<RowStream<'r>>,
+        remedy_of: impl Fn(u16, RowRef<'_>) -> Option<Remedy>,
+    ) -> Result<(), Abort>
+    where
+        'v: 'r,
+    {
         let snapshot = self.snapshot;
         let is_replicated = snapshot.catalog().is_replicated(table);
         let views = if is_replicated { &snapshot.snapshots[..1] } else { snapshot.snapshots };
         let definition = snapshot.catalog().table(table);
-        let is_undeletable =
-            definition.is_stream() || definition.is_view() && !snapshot.catalog().has_deletable_groups(table);
 
         for (partition, view) in (0..).zip(views) {
-            let rows: RowStream<'r> = if !definition.is_view()
-                && view.has_disk_rows(table)
-                && let Some(on_disk) = look_up(partition, view.reader(table))
-            {
-                Box::new(view.reader(table).memory_rows().chain(on_disk))
-            } else {
-                view.stream_rows(table)
-            };
-
-            let mut last_index = None;
-            for (index, row) in (0..).zip(rows) {
+            for row in rows_of(view, table, |reader| look_up(partition, reader)) {
                 let row = row.row();
                 self.progress.step()?;
-                if !is_match(partition, row) {
-                    continue;
-                }
+                let Some(remedy) = remedy_of(partition, row) else { continue };
+                let counts = match remedy {
+                    Remedy::Delete => &mut self.matches.in_tables,
+                    Remedy::ClearReason => &mut self.matches.blanked,
+                    Remedy::Report => {
+                        self.matches.report(definition, 1);
+                        continue;
+                    }
+                };
 
-                last_index = Some(index);
-                let matches = &mut self.matches;
-                let counts = if is_undeletable { &mut matches.in_streams } else { &mut matches.in_tables };
                 if let Some(name) = reported_name(definition) {
                     *counts.entry(name.to_string()).or_default() += 1;
                 }
 
-                if !is_undeletable {
-                    self.batch.push(MatchedRow {
-                        partition,
-                        table,
-                        fixed: Bytes::copy_from_slice(row.fixed),
-                        tail: Bytes::copy_from_slice(row.tail),
-                    });
-                }
+                self.batch.push(MatchedRow {
+                    partition,
+                    table,
+                    fixed: Bytes::copy_from_slice(row.fixed),
+                    tail: Bytes::copy_from_slice(row.tail),
+                    is_kept: remedy == Remedy::ClearReason,
+                });
                 if self.batch.len() == BATCH_ROWS {
-                    self.delete_batch()?;
+                    self.send_batch()?;
                 }
-            }
-
-            if definition.is_stream()
-                && let Some(index) = last_index
-            {
-                let offset = view.stream_bounds(table).0 + index;
-                self.matches.stream_ends.push(MatchedStreamRow { partition, stream: table, offset });
             }
         }
 
         Ok(())
     }
+}
+
+/// Returns the rows of a table or view that may match. `look_up` returns those on disk, or `None` if they
+/// must all be scanned.
+fn rows_of<'r>(
+    view: &'r ReadSnapshot,
+    table: TableId,
+    look_up: impl FnOnce(TableReader<'r>) -> Option<RowStream<'r>>,
+) -> RowStream<'r> {
+    if !view.catalog().table(table).is_view()
+        && view.has_disk_rows(table)
+        && let Some(on_disk) = look_up(view.reader(table))
+    {
+        Box::new(view.reader(table).memory_rows().chain(on_disk))
+    } else {
+        view.stream_rows(table)
+    }
+}
+
+/// Encodes a key for a string or integer column. Returns `None` if the column cannot hold it.
+fn encode_key(key: &str, column_type: Type) -> Option<Vec<u8>> {
+    if !column_type.is_integer() {
+        return Some(encode(key.as_bytes()));
+    }
+
+    let number = key.parse().ok().filter(|number| column_type.can_hold(*number))?;
+    let mut encoded = Vec::new();
+    key::push_integer(number, column_type, &mut encoded);
+    Some(encoded)
 }
 
 /// Encodes a string or binary key.
@@ -628,15 +565,10 @@ fn disk_rows_with_key<'r>(
     let mut streams = Vec::new();
     for (position, &column) in columns.iter().enumerate() {
         let column_type = table.columns[column].column_type;
-        let mut encoded = Vec::new();
-        match (column_type, key.parse()) {
-            (Type::Varchar { .. } | Type::Uuid, _) => key::push_text(Some(key.as_bytes()), &mut encoded),
-            _ if !column_type.is_integer() => return None,
-            (_, Ok(number)) if column_type.can_hold(number) => {
-                key::push_integer(number, column_type, &mut encoded)
-            }
-            _ => continue,
+        if !column_type.is_integer() && !matches!(column_type, Type::Varchar { .. } | Type::Uuid) {
+            return None;
         }
+        let Some(encoded) = encode_key(key, column_type) else { continue };
 
         // A row with the key in several columns is returned only for the first.
         streams.push(reader.disk_lookup(column)?(&encoded).filter(move |row| {
@@ -667,18 +599,6 @@ fn embedded_strings(reply: &[u8]) -> impl Iterator<Item = &str> {
     })
 }
 
-fn mentions(reason: Option<&str>, word: Option<&str>) -> bool {
-    reason.zip(word).is_some_and(|(reason, word)| has_word(reason, word))
-}
-
-/// Returns whether `text` contains `word` as a whole word.
-fn has_word(text: &str, word: &str) -> bool {
-    text.match_indices(word).any(|(start, _)| {
-        !text[..start].ends_with(char::is_alphanumeric)
-            && !text[start + word.len()..].starts_with(char::is_alphanumeric)
-    })
-}
-
 fn check_schema(store: &Store, fingerprint: u32) -> Result<(), Abort> {
     if store.fingerprint() != fingerprint {
         return Err(Abort::user("the schema changed during the erasure; try again"));
@@ -701,8 +621,18 @@ fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), 
     replicated::reclaim(tx.stores(), |stores| -> Result<(), Abort> {
         for (partition, store) in (0..).zip(stores) {
             check_schema(store, call.fingerprint)?;
+            for blanked in call.blanks.iter().filter(|blanked| blanked.partition == partition) {
+                let row = RowRef { fixed: &blanked.fixed, tail: &blanked.tail };
+                store.overwrite(blanked.stream, blanked.offset, row);
+            }
+
             for matched in call.matches.iter().filter(|matched| matched.partition == partition) {
                 let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
+                if matched.is_kept {
+                    entries::clear_reason(&tables, store, (matched.table, row), now_us)?;
+                    continue;
+                }
+
                 lake::record_row(policies, store, matched.table, row, now_us)?;
                 if tables.decisions().contains(&matched.table) {
                     indexer::count_before_delete(
@@ -732,30 +662,4 @@ fn erase(policies: &Policies, tx: &mut MultiTx<'_>, call: &Erase) -> Result<(), 
     }
 
     Ok(())
-}
-
-pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -> Result<u64, Abort> {
-    let mut rows = 0;
-    for MatchedStreamRow { partition, stream, offset } in call.matches {
-        let store = &mut *tx.stores()[usize::from(partition)];
-        check_schema(store, call.fingerprint)?;
-
-        let name = &store.catalog().table(stream).name;
-        let exporters = call.exporters.iter().filter(|exporter| exporter.stream == *name);
-        if store.catalog().table(stream).export_target.is_some() && exporters.clone().next().is_none() {
-            // All rows are waiting for an export that is not configured yet.
-            continue;
-        }
-
-        let positions =
-            exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
-        let positions = positions.chain(exports::slowest_webhook(store, name));
-        let first_offset = positions.fold(offset + 1, u64::min);
-
-        let before = store.stream_bounds(stream).0;
-        store.trim_stream(stream, first_offset);
-        rows += first_offset.saturating_sub(before);
-    }
-
-    Ok(rows)
 }

@@ -52,7 +52,6 @@ use std::{collections::BTreeMap, hash::BuildHasher, ops::RangeInclusive, rc::Rc,
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
-    procedure::Procedure,
 };
 use tollgate_rules::{
     Policy, ProcedureFactory,
@@ -79,13 +78,7 @@ use tollgate_storage::{
 pub const PROCEDURES: ProcedureFactory = ProcedureFactory {
     has_indexer: false,
     fixed: Vec::new,
-    for_policies: |policies, _event_readers| {
-        vec![
-            import::procedure(policies),
-            erasure::procedure(policies),
-            Procedure::system_multi(erasure::erase_from_streams).freeing_space(),
-        ]
-    },
+    for_policies: |policies, _event_readers| vec![import::procedure(policies), erasure::procedure(policies)],
 };
 
 /// Progress reporting, throttling and cancellation for long-running work.

@@ -1,9 +1,9 @@
 //! A cache of stream rows encoded as record batches, shared by all consumers.
 //!
-//! Committed rows are immutable, so entries need no invalidation. Eviction is first in, first out.
+//! Only an erasure changes committed rows, and that empties the cache. Eviction is first in, first out.
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,6 +29,8 @@ pub(crate) struct BatchCache {
 
 #[derive(Default)]
 struct CacheState {
+    /// The value of `CallRouter::erasure_epoch` at which the batches were read.
+    epoch: u64,
     /// The batches of each partition, keyed by the offset of their first row.
     partitions: FxHashMap<CacheKey, BTreeMap<i64, CachedBatch>>,
     /// The keys in insertion order.
@@ -55,15 +57,25 @@ impl BatchCache {
         self.rotation.fetch_add(1, Ordering::Relaxed) % count.max(1)
     }
 
+    /// Locks the batches of an erasure epoch, and drops older ones. Returns `None` if the epoch has ended.
+    fn lock(&self, epoch: u64) -> Option<MutexGuard<'_, CacheState>> {
+        let mut state = self.state.lock();
+        if state.epoch < epoch {
+            *state = CacheState { epoch, ..CacheState::default() };
+        }
+        (state.epoch == epoch).then_some(state)
+    }
+
     /// Returns the cached batch that contains `offset`.
-    pub(crate) fn get(&self, key: CacheKey, offset: i64) -> Option<CachedBatch> {
-        let state = self.state.lock();
+    pub(crate) fn get(&self, epoch: u64, key: CacheKey, offset: i64) -> Option<CachedBatch> {
+        let state = self.lock(epoch)?;
         let (_, cached) = state.partitions.get(&key)?.range(..=offset).next_back()?;
         (cached.next_offset > offset).then(|| cached.clone())
     }
 
-    pub(crate) fn put(&self, key: CacheKey, base_offset: i64, cached: CachedBatch) {
-        let mut state = self.state.lock();
+    /// Adds a batch. `epoch` must have been read before its rows were.
+    pub(crate) fn put(&self, epoch: u64, key: CacheKey, base_offset: i64, cached: CachedBatch) {
+        let Some(mut state) = self.lock(epoch) else { return };
         state.bytes += cached.weight();
         let previous = state.partitions.entry(key).or_default().insert(base_offset, cached);
         match previous {
@@ -90,17 +102,28 @@ mod tests {
         let batch = Bytes::from(vec![0; 1 << 20]);
         for index in 0..100 {
             let cached = CachedBatch { next_offset: index * 10 + 10, batch: batch.clone() };
-            cache.put((1, 2), index * 10, cached.clone());
-            cache.put((1, 2), index * 10, cached.clone());
-            assert_eq!(cache.get((1, 2), index * 10 + 9), Some(cached));
-            assert_eq!(cache.get((1, 2), index * 10 + 10), None);
-            assert_eq!(cache.get((1, 3), index * 10), None);
+            cache.put(0, (1, 2), index * 10, cached.clone());
+            cache.put(0, (1, 2), index * 10, cached.clone());
+            assert_eq!(cache.get(0, (1, 2), index * 10 + 9), Some(cached));
+            assert_eq!(cache.get(0, (1, 2), index * 10 + 10), None);
+            assert_eq!(cache.get(0, (1, 3), index * 10), None);
         }
 
-        assert_eq!(cache.get((1, 2), 0), None);
+        assert_eq!(cache.get(0, (1, 2), 0), None);
 
         let weight = (1 << 20) + OVERHEAD_BYTES;
         assert_eq!(cache.state.lock().bytes, BYTES_MAX / weight * weight);
         assert_eq!(cache.state.lock().order.len(), BYTES_MAX / weight);
+    }
+
+    #[test]
+    fn batches_from_before_an_erasure_are_never_returned() {
+        let cache = BatchCache::default();
+        let cached = CachedBatch { next_offset: 1, batch: Bytes::new() };
+        cache.put(0, (1, 2), 0, cached.clone());
+        assert_eq!(cache.get(1, (1, 2), 0), None);
+
+        cache.put(0, (1, 2), 0, cached);
+        assert_eq!(cache.get(1, (1, 2), 0), None);
     }
 }

@@ -55,6 +55,8 @@ struct PartitionFetch {
     /// The mask for a consumer that may not see the stream's personal columns. Such a consumer never shares
     /// batches with others.
     mask: Option<Arc<Mask>>,
+    /// The erasure epoch at the start of the latest read.
+    epoch: u64,
     request: FetchPartition,
     data: Option<PartitionData>,
 }
@@ -164,6 +166,7 @@ fn resolve_partitions(
 
             let data = error.map(|error| failed(part.partition, error));
             fetches.push(PartitionFetch {
+                epoch: 0,
                 topic: topic.clone(),
                 mask: mask.clone(),
                 request: part.clone(),
@@ -301,10 +304,11 @@ async fn start(
                 return None;
             }
 
+            fetch.epoch = broker.context.router.erasure_epoch();
             let batches = if fetch.mask.is_some() {
                 Vec::new()
             } else {
-                cached_batches(broker, stream, part, offset, byte_limit)
+                cached_batches(broker, stream, fetch, byte_limit)
             };
             if !batches.is_empty() {
                 let data = partition_data(part, broker.high_watermark(&topic, part), batches);
@@ -384,17 +388,17 @@ fn partition_data(partition_index: i32, end: i64, records: Vec<Bytes>) -> Partit
     }
 }
 
-/// Returns consecutive cached batches, starting at `offset`.
+/// Returns consecutive cached batches, starting at the requested offset.
 fn cached_batches(
     broker: &KafkaBroker,
     stream: &StreamTopic,
-    part: i32,
-    mut offset: i64,
+    PartitionFetch { epoch, request, .. }: &PartitionFetch,
     bytes_max: usize,
 ) -> Vec<Bytes> {
+    let mut offset = request.fetch_offset;
     let mut batches = Vec::new();
     let mut bytes = 0;
-    while let Some(cached) = broker.batch_cache.get((stream.serial, part), offset) {
+    while let Some(cached) = broker.batch_cache.get(*epoch, (stream.serial, request.partition), offset) {
         bytes += cached.batch.len();
         if bytes > bytes_max && !batches.is_empty() {
             break;
@@ -449,7 +453,7 @@ fn log_data(request: &FetchPartition, page: LogPage) -> PartitionData {
 async fn encode_rows(
     broker: &KafkaBroker,
     stream: &StreamTopic,
-    PartitionFetch { request, mask, .. }: &PartitionFetch,
+    PartitionFetch { request, mask, epoch, .. }: &PartitionFetch,
     slice: &StreamSlice,
     encode_bytes_left: &mut usize,
 ) -> PartitionData {
@@ -510,7 +514,12 @@ async fn encode_rows(
 
             let cached = CachedBatch { next_offset, batch: batch.into() };
             if mask.is_none() {
-                broker.batch_cache.put((stream.serial, request.partition), base_offset, cached.clone());
+                broker.batch_cache.put(
+                    *epoch,
+                    (stream.serial, request.partition),
+                    base_offset,
+                    cached.clone(),
+                );
             }
 
             base_offset = next_offset;

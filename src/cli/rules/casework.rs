@@ -1,7 +1,6 @@
 //! The `tollgate rules` commands for individual entities and events: suppressions, ledgers, reviews, erasure.
 
 use super::api::{Api, Attribution, QualifiedName, cell, escape, path, table};
-use crate::cli::output::counted;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, builder::PossibleValue};
 use std::{num::NonZeroU32, process::ExitCode};
@@ -63,10 +62,6 @@ pub(super) enum Casework {
         entity: String,
         /// Key of the entity to erase
         key: String,
-        /// Also trim streams through the entity's last row, if already exported; this drops other entities'
-        /// rows too
-        #[arg(long)]
-        trim_streams: bool,
         /// Skip rewriting the write-ahead log and snapshots; use it for all but the last of a series of
         /// erasures
         #[arg(long)]
@@ -246,11 +241,11 @@ impl Casework {
                     format!("{} evaluated, {} changed", result.entities, result.changed)
                 })
             }
-            Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
-                let body = Erasure { entity, key, trim_streams, keep_files };
+            Casework::Erase { pack, entity, key, keep_files, api } => {
+                let body = Erasure { entity, key, keep_files };
                 let response = api.post(&path(&["packs", &pack, "erase"]), &body);
                 let response = response.context("the erasure is not complete")?;
-                api.print(&response, |response| erasure(response, trim_streams))
+                api.print(&response, erasure)
             }
         }
     }
@@ -398,34 +393,15 @@ fn reviews(page: &ReviewPage) -> String {
     )
 }
 
-fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
-    let mut text: String =
-        result.deleted.iter().map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
-    text += if text.is_empty() {
-        "no rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
-    } else {
-        "verified that no matching rows remain in the pack's tables\n"
-    };
-    if result.trimmed_from_streams != 0 {
-        text += &format!("trimmed the oldest {} from streams\n", counted(result.trimmed_from_streams, "row"));
-    }
-
-    text.extend(result.left_in_streams.iter().map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
-    if !result.left_in_streams.is_empty() {
-        text += if trims_streams {
-            "some stream rows are not exported yet, so erase again after the export catches up"
-        } else {
-            "use --trim-streams to remove stream rows"
-        };
-        text += "; view rows can only be removed by dropping the view\n";
-    }
-
-    if result.left_in_audit_trail != 0 {
-        text += &format!(
-            "audit log: the key remains in {}; declare its column PERSONAL to keep it out of \
-             future rows\n",
-            counted(result.left_in_audit_trail, "row")
-        );
+fn erasure(result: &ErasureResult) -> String {
+    let deleted = result.deleted.iter().map(|(table, rows)| format!("{table}: {rows} deleted\n"));
+    let blanked = result.blanked.iter().map(|(stream, rows)| format!("{stream}: {rows} blanked\n"));
+    let mut text: String = deleted.chain(blanked).collect();
+    if text.is_empty() {
+        text +=
+            "no rows found in the pack's tables: the entity is already erased, or the key is misspelled\n";
+    } else if result.are_files_replaced && result.left_on_nodes.is_empty() {
+        text += "verified that no matching rows remain in the pack's tables and streams\n";
     }
 
     for node in &result.left_on_nodes {

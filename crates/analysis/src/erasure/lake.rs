@@ -1,6 +1,6 @@
 //! Records an erasure in the journal, so that readers of a Parquet export can repeat it.
 
-use super::{Erase, KeyColumns, Search, is_key};
+use super::{BATCH_ROWS, Erase, KeyColumns, Search, is_key};
 use std::collections::BTreeSet;
 use tollgate_procedures::{
     abort::Abort,
@@ -11,11 +11,11 @@ use tollgate_procedures::{
     system_call::message,
 };
 use tollgate_rules::{
-    Policies,
-    model::clip,
+    Policies, Policy,
+    model::{EntityPath, clip},
     runtime::{
         journal::{Entry, Kind, key_hash},
-        stored_decision::StoredDecision,
+        stored_decision::{DecisionHeader, StoredDecision},
         system_tables::id_of,
         unflagged::EventRows,
     },
@@ -23,6 +23,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::{FINDINGS_STREAM, PackDef, TableId, VERDICTS_STREAM},
     decision_tables::DecisionRow,
+    mask::blank,
     row::RowRef,
 };
 use tollgate_storage::Store;
@@ -38,28 +39,64 @@ message! {
 }
 
 impl Search<'_, '_> {
-    /// Counts the journal entries that await their export. Records the key once nothing is left to delete.
+    /// Blanks the subject's entries in the journal. The export skips an entry that has no subject. `listed`
+    /// has the list and the text of each erased list entry.
+    pub(super) fn journal(
+        &mut self,
+        paths: &[(&Policy, &EntityPath)],
+        listed: &BTreeSet<(String, String)>,
+    ) -> Result<(), Abort> {
+        let snapshot = self.snapshot;
+        let catalog = snapshot.catalog();
+        let key = self.key.clone();
+        let id = snapshot.tables.table_id(TollgateJournal::ID);
+        let journal = catalog.table(id);
+
+        let is_own = |entry: &Entry, policy: &Policy, path: &EntityPath| {
+            let event = &policy.event;
+            let has_key = entry.key.as_ref() == Some(&key);
+            match entry.kind {
+                Kind::Row => {
+                    has_key && path.row.is_some_and(|table| catalog.table(table).name == entry.subject)
+                }
+                _ if entry.subject != event.table_name => false,
+                Kind::Label | Kind::Later => has_key && path.value == event.home,
+                Kind::Decision => DecisionHeader::read(&entry.decision)
+                    .and_then(|decision| decision.value_at(event, path.value))
+                    .is_ok_and(|value| is_key(&value, &key)),
+                Kind::List | Kind::Erasure | Kind::Edit => false,
+            }
+        };
+        let is_listed = |entry: &Entry| {
+            let list = entry.subject.strip_prefix(LIST_PREFIX).filter(|_| entry.kind == Kind::List);
+            list.zip(entry.key.clone()).is_some_and(|(list, text)| listed.contains(&(list.to_string(), text)))
+        };
+
+        self.blank_rows(id, |row| {
+            let entry = Entry::read(journal, row);
+            let is_match =
+                is_listed(&entry) || paths.iter().any(|(policy, path)| is_own(&entry, policy, path));
+            is_match.then(|| journal.columns.iter().map(blank).collect())
+        })?;
+
+        // No later search finds the entries that the subject's decisions added, so record them now.
+        let added = listed.iter().filter(|(_, text)| *text != key);
+        self.record(added.map(|(list, text)| (format!("{LIST_PREFIX}{list}"), None, text.clone())))
+    }
+
+    /// Records the key once nothing is left to delete.
     pub(super) fn lake(
         &mut self,
         policies: &Policies,
         pack: &PackDef,
         columns: &KeyColumns<'_>,
     ) -> Result<(), Abort> {
-        let snapshot = self.snapshot;
-        let catalog = snapshot.catalog();
-        let key = self.key.clone();
-        let journal = snapshot.tables.table_id(TollgateJournal::ID);
-        self.table(journal, |row| {
-            let entry = Entry::read(catalog.table(journal), row);
-            let has_key =
-                |decision: StoredDecision<'_>| decision.event.iter().any(|value| is_key(value, &key));
-            entry.key.as_ref() == Some(&key) || StoredDecision::read(&entry.decision).is_ok_and(has_key)
-        })?;
-
-        if self.matches.has_deleted || snapshot.system_rows(TollgateJournaled::ID).next().is_none() {
+        if self.matches.has_changed {
             return Ok(());
         }
 
+        let catalog = self.snapshot.catalog();
+        let key = self.key.clone();
         let mut keys = BTreeSet::new();
         for stream in [VERDICTS_STREAM, FINDINGS_STREAM] {
             keys.insert((stream.to_string(), Some("entity_key".to_string()), clip(&key).to_string()));
@@ -95,15 +132,23 @@ impl Search<'_, '_> {
             }
         }
 
-        let keys = keys.into_iter().map(|(subject, column, key)| ErasedKey {
-            subject,
-            column,
-            hash: key_hash(&key),
-        });
-        (self.delete)(Erase {
-            fingerprint: self.matches.fingerprint,
-            matches: Vec::new(),
-            keys: keys.collect(),
+        self.record(keys.into_iter())
+    }
+
+    /// Records erased keys, each with its subject and column, if anything is exported.
+    fn record(&mut self, keys: impl Iterator<Item = (String, Option<String>, String)>) -> Result<(), Abort> {
+        if self.snapshot.system_rows(TollgateJournaled::ID).next().is_none() {
+            return Ok(());
+        }
+
+        let keys = keys.map(|(subject, column, key)| ErasedKey { subject, column, hash: key_hash(&key) });
+        Vec::from_iter(keys).chunks(BATCH_ROWS).try_for_each(|keys| {
+            (self.delete)(Erase {
+                fingerprint: self.matches.fingerprint,
+                matches: Vec::new(),
+                blanks: Vec::new(),
+                keys: keys.to_vec(),
+            })
         })
     }
 }

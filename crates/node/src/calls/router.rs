@@ -92,6 +92,7 @@ pub struct CallRouter {
     round_robin: AtomicUsize,
     /// An upper bound on the arrival time of the latest client call, in [`Batch::received_us`] units.
     last_call_us: AtomicU64,
+    erasure_epoch: AtomicU64,
     token_key: OnceLock<TokenKey>,
     misspelling_logs: RwLock<std::collections::BTreeMap<String, ThrottledLog>>,
 }
@@ -110,6 +111,7 @@ impl CallRouter {
             stopping: AtomicBool::new(false),
             round_robin: AtomicUsize::new(0),
             last_call_us: AtomicU64::new(0),
+            erasure_epoch: AtomicU64::new(0),
             token_key: OnceLock::new(),
             misspelling_logs: RwLock::default(),
         }
@@ -249,6 +251,16 @@ impl CallRouter {
 
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Returns a number that increases after an erasure has overwritten stream rows. Copies that were read
+    /// before then must be discarded.
+    pub fn erasure_epoch(&self) -> u64 {
+        self.erasure_epoch.load(Ordering::Acquire)
+    }
+
+    pub fn advance_erasure_epoch(&self) {
+        self.erasure_epoch.fetch_add(1, Ordering::Release);
     }
 
     /// Returns the database's data key. A leader has it before it serves, if its token key is the right one.

@@ -3,6 +3,7 @@
 //! Each job runs on a dedicated low-priority thread, yields to decisions and reports its progress. It is
 //! canceled if the client disconnects or memory runs low.
 
+mod dead_letters;
 mod erasure;
 mod suggest;
 mod training;
@@ -294,6 +295,14 @@ impl Job {
     /// Returns a function that calls a system procedure from the network thread. Holding an executor on the
     /// job's low-priority thread would cause priority inversion.
     fn submitter<C: SystemCall<Answer: Send> + Send>(&self) -> impl Fn(C) -> Result<C::Answer> + use<C> {
+        self.submitter_to(None)
+    }
+
+    /// Like [`Job::submitter`], but for a procedure that runs in the given partition.
+    fn submitter_to<C: SystemCall<Answer: Send> + Send>(
+        &self,
+        partition: Option<u16>,
+    ) -> impl Fn(C) -> Result<C::Answer> + use<C> {
         let runtime = self.runtime.clone();
         let router = self.service.router.clone();
         let request = self.request.clone();
@@ -301,7 +310,7 @@ impl Job {
         move |call| {
             let router = router.clone();
             let (reply, result) = oneshot::channel();
-            let submit = async move { drop(reply.send(system::call(&router, None, call).await)) };
+            let submit = async move { drop(reply.send(system::call(&router, partition, call).await)) };
             runtime.spawn(request::scope(request.clone(), submit));
             Ok(result.blocking_recv()??)
         }

@@ -1,5 +1,5 @@
-//! The data erasure job. It deletes an entity's rows from tables and optionally from streams, then has every
-//! node replace its log and snapshots.
+//! The data erasure job. It deletes an entity's rows from tables, blanks them in streams and dead letters,
+//! and then has every node replace its log and snapshots.
 
 use super::{Job, PROGRESS_INTERVAL};
 use crate::rules::deployment::active_pack;
@@ -8,10 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_analysis::{
     HistorySnapshot, Progress,
-    erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
+    erasure::{self, Erase, ErasureMatches},
 };
 use tollgate_cluster::consensus::Consensus;
-use tollgate_node::settings;
 use tollgate_procedures::Abort;
 use tollgate_sys::clock;
 use utoipa::ToSchema;
@@ -28,26 +27,19 @@ pub struct Erasure {
     pub entity: String,
     /// The entity key.
     pub key: String,
-    /// Whether to trim streams up to the entity's last row. This also removes other entities' earlier rows.
-    #[serde(default)]
-    pub trim_streams: bool,
     /// Whether to skip replacing the log and snapshots, so that a later erasure can do it once for several
     /// entities.
     #[serde(default)]
     pub keep_files: bool,
 }
 
-/// The data that an erasure deleted, and the data that remains.
+/// The data that an erasure removed.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ErasureResult {
     /// The number of deleted rows per table.
     pub deleted: BTreeMap<String, u64>,
-    /// The number of rows trimmed from streams, including those of other entities.
-    pub trimmed_from_streams: u64,
-    /// The number of the entity's rows that remain, per stream or view.
-    pub left_in_streams: BTreeMap<String, u64>,
-    /// The number of audit events that may mention the entity.
-    pub left_in_audit_trail: u64,
+    /// The number of rows per stream, table or dead-letter topic that stay, without the entity's values.
+    pub blanked: BTreeMap<String, u64>,
     /// Whether the log and snapshots were replaced.
     pub are_files_replaced: bool,
     /// The nodes that are down, which replace their files when they rejoin.
@@ -58,38 +50,47 @@ pub struct ErasureResult {
 }
 
 impl Job {
-    /// Deletes the entity's data until a search finds no more, and returns a summary.
+    /// Removes the entity's data until a search finds no more, and returns a summary.
     ///
     /// # Errors
     ///
-    /// Fails if new events keep arriving for the entity or the files cannot be replaced.
+    /// Fails if any of the data cannot be removed, new events keep arriving for the entity, or the files
+    /// cannot be replaced.
     pub fn erase(&mut self, pack: &str, request: &Erasure) -> Result<ErasureResult> {
+        // The previous release cannot apply the change to a stream row.
+        ensure!(
+            self.service.cluster.as_ref().is_none_or(|cluster| cluster.format.is_active()),
+            "cannot erase during a rolling upgrade; upgrade all nodes, and then try again"
+        );
+
         self.frees_space = true;
-        let mut deleted = BTreeMap::<String, u64>::new();
-        let mut trimmed = None;
+        let mut deleted = BTreeMap::new();
+        let mut blanked = BTreeMap::new();
+        let mut left_in_views = BTreeMap::new();
         for _ in 0..SEARCHES_MAX {
-            let ErasureMatches { fingerprint, has_deleted, in_tables, in_streams, stream_ends, in_audit_log } =
-                self.search_and_delete(pack, request)?;
-            if has_deleted {
-                for (table, rows) in in_tables {
-                    *deleted.entry(table).or_default() += rows;
-                }
-            } else if request.trim_streams && trimmed.is_none() && !stream_ends.is_empty() {
-                let exporters = self.exporters();
-                trimmed =
-                    Some(self.call(EraseFromStreams { fingerprint, matches: stream_ends, exporters })?);
-            } else {
-                let left_on_nodes = if request.keep_files { None } else { Some(self.purge()?) };
-                return Ok(ErasureResult {
-                    deleted,
-                    trimmed_from_streams: trimmed.unwrap_or(0),
-                    left_in_streams: in_streams,
-                    left_in_audit_trail: in_audit_log,
-                    are_files_replaced: left_on_nodes.is_some(),
-                    left_on_nodes: left_on_nodes.unwrap_or_default(),
-                    cell: self.service.router.ring().cell().map(|cell| cell.name.clone()),
-                });
+            let matches = self.search_and_delete(pack, request)?;
+            add_counts(&mut deleted, matches.in_tables);
+            add_counts(&mut blanked, matches.blanked);
+
+            // Only the first search knows the values of the stream rows, so a later one can find less.
+            for (view, groups) in matches.left_in_views {
+                left_in_views.entry(view).or_insert(groups);
             }
+            if matches.has_changed {
+                continue;
+            }
+
+            add_counts(&mut blanked, self.blank_dead_letters(&matches.records)?);
+            let left_on_nodes = if request.keep_files { None } else { Some(self.purge()?) };
+            check_nothing_remains(&left_in_views, &matches.left_in_tables, matches.left_in_audit_log)?;
+
+            return Ok(ErasureResult {
+                deleted,
+                blanked,
+                are_files_replaced: left_on_nodes.is_some(),
+                left_on_nodes: left_on_nodes.unwrap_or_default(),
+                cell: self.service.router.ring().cell().map(|cell| cell.name.clone()),
+            });
         }
 
         bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)
@@ -106,25 +107,16 @@ impl Job {
 
         let submit = self.submitter();
         let mut failure = None;
-        let mut delete =
-            |call: Erase| submit(call).map_err(|error| Abort::user(failure.insert(error).to_string()));
+        let router = self.service.router.clone();
+        let mut delete = |call: Erase| {
+            let result = submit(call);
+            router.advance_erasure_epoch();
+            result.map_err(|error| Abort::user(failure.insert(error).to_string()))
+        };
 
         let subject = (entity.as_str(), key.as_str());
         erasure::run(&history, registry.policies(), pack, subject, clock::wall_us(), &mut delete, self)
             .map_err(|error| failure.unwrap_or_else(|| error.into()))
-    }
-
-    fn exporters(&self) -> Vec<Exporter> {
-        let retention = match &self.service.cluster {
-            Some(cluster) => cluster.retention(),
-            None => settings::retention(&self.service.config),
-        };
-
-        retention
-            .exports
-            .into_iter()
-            .map(|retained| Exporter { export: retained.export, stream: retained.stream })
-            .collect()
     }
 
     /// Waits until all live nodes have replaced their log and snapshots. Returns the names of the remaining
@@ -159,4 +151,33 @@ impl Job {
             self.report_progress()?;
         }
     }
+}
+
+fn add_counts(totals: &mut BTreeMap<String, u64>, counts: BTreeMap<String, u64>) {
+    for (name, count) in counts {
+        *totals.entry(name).or_default() += count;
+    }
+}
+
+/// Fails with a description of the data that an erasure cannot remove, if there is any.
+fn check_nothing_remains(
+    in_views: &BTreeMap<String, u64>,
+    in_tables: &BTreeMap<String, u64>,
+    in_audit_log: u64,
+) -> Result<()> {
+    let mut remains = Vec::from_iter(in_views.iter().map(|(view, groups)| {
+        format!("view {view}, in {groups} of its groups; drop the view and create it again")
+    }));
+    remains.extend(in_tables.iter().map(|(table, rows)| {
+        format!("table {table}, in a personal column of {rows} of its rows; update or delete them with SQL")
+    }));
+    if in_audit_log > 0 {
+        remains.push(format!(
+            "the audit log, in {in_audit_log} of its rows, which cannot be changed; declare the key's column \
+             PERSONAL to keep keys out of future rows"
+        ));
+    }
+
+    ensure!(remains.is_empty(), "everything else was erased, but data remains in:\n{}", remains.join("\n"));
+    Ok(())
 }

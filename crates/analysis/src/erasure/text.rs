@@ -1,0 +1,116 @@
+//! Finds the subject's key in free text and in records that have no schema.
+
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+use tollgate_schema::mask::STARS;
+
+/// The minimum key length for free-text search. Shorter keys would match by coincidence.
+pub(super) const WORD_BYTES_MIN: usize = 5;
+
+/// Returns whether a key is unlikely to occur in any text by coincidence.
+pub(super) fn is_distinctive(key: &str) -> bool {
+    key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err()
+}
+
+pub(super) fn mentions(reason: Option<&str>, word: Option<&str>) -> bool {
+    reason.zip(word).is_some_and(|(reason, word)| has_word(reason, word))
+}
+
+/// Returns whether `text` contains `word` as a whole word.
+pub(super) fn has_word(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(start, _)| {
+        !text[..start].ends_with(char::is_alphanumeric)
+            && !text[start + word.len()..].starts_with(char::is_alphanumeric)
+    })
+}
+
+/// Returns the positions at which `text` has `key`, other than as part of a longer key such as `jo.KEY`.
+fn key_positions(text: &str, key: &str) -> impl Iterator<Item = usize> {
+    fn continues(mut neighbors: impl Iterator<Item = char>) -> bool {
+        match neighbors.next() {
+            Some('.' | '-' | '_' | '+' | '@') => neighbors.next().is_some_and(char::is_alphanumeric),
+            other => other.is_some_and(char::is_alphanumeric),
+        }
+    }
+
+    text.match_indices(key).map(|(start, _)| start).filter(move |start| {
+        !continues(text[..*start].chars().rev()) && !continues(text[start + key.len()..].chars())
+    })
+}
+
+/// Like [`has_word`], but strict enough to justify a change to another customer's data.
+pub(super) fn has_key(text: &str, key: &str) -> bool {
+    key_positions(text, key).next().is_some()
+}
+
+/// Replaces the occurrences that [`has_key`] finds with asterisks.
+pub(super) fn without_key(text: &str, key: &str) -> String {
+    let mut redacted = String::new();
+    let mut copied = 0;
+    for start in key_positions(text, key) {
+        redacted.extend([&text[copied..start], STARS]);
+        copied = start + key.len();
+    }
+
+    redacted + &text[copied..]
+}
+
+/// The test for whether a Kafka record is about the subject.
+#[derive(Default)]
+pub struct RecordFilter {
+    /// The spellings of the key.
+    pub(super) keys: BTreeSet<String>,
+    /// The names of the columns that hold the key.
+    pub(super) fields: Vec<String>,
+}
+
+impl RecordFilter {
+    /// Returns whether the key, the value or a header of a record has the subject's key.
+    pub fn matches(&self, bytes: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(bytes);
+        let is_binary = str::from_utf8(bytes).is_err() || bytes.iter().any(|byte| *byte < b'\t');
+
+        self.keys.iter().filter(|key| text.contains(*key)).any(|key| {
+            // In Avro and Protobuf, the bytes around a string can look like letters.
+            is_distinctive(key) && (is_binary || has_key(&text, key))
+                || serde_json::from_slice::<Json>(bytes).is_ok_and(|json| self.has_field(&json, key))
+        })
+    }
+
+    fn has_field(&self, json: &Json, key: &str) -> bool {
+        let is_key = |value: &Json| value == key || value.as_number().is_some_and(|id| id.to_string() == key);
+        json.as_object().into_iter().flatten().any(|(name, value)| {
+            self.fields.iter().any(|field| field.eq_ignore_ascii_case(name)) && is_key(value)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longer_keys_of_other_customers_are_not_redacted() {
+        let text = "ann@a.example, jo.ann@a.example, ann@a.example.org and (ann@a.example).";
+        assert_eq!(
+            without_key(text, "ann@a.example"),
+            "****, jo.ann@a.example, ann@a.example.org and (****)."
+        );
+    }
+
+    #[test]
+    fn short_key_matches_only_in_its_own_field() {
+        let keys = BTreeSet::from(["7".to_string(), "ann@a.example".to_string()]);
+        let filter = RecordFilter { keys, fields: vec!["account".to_string()] };
+        for (record, is_match) in [
+            (r#"{"ACCOUNT": 7}"#, true),
+            (r#"{"account": "7"}"#, true),
+            (r#"{"account": 8, "cents": 7}"#, false),
+            ("1,ann@a.example,2", true),
+            ("1,joann@a.example,2", false),
+            ("\0\0\0\0\x01Bann@a.exampleZ", true),
+        ] {
+            assert_eq!(filter.matches(record.as_bytes()), is_match, "{record}");
+        }
+    }
+}

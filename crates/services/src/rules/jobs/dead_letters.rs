@@ -1,0 +1,87 @@
+//! Blanks the dead letters that are about the subject of an erasure.
+
+use super::Job;
+use anyhow::Result;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use tollgate_analysis::{Progress, erasure::RecordFilter};
+use tollgate_formats::topic_identity::{dead_letters_of, declared_id, export_errors_of, number_of};
+use tollgate_procedures::builtin::{
+    logs::{BATCH_BYTES_MAX, LogReplace},
+    tables::TollgateBatchesRef,
+};
+use tollgate_protocol::kafka::records::{BatchWriter, Batches, Compression, NewRecord, Record};
+use tollgate_schema::catalog::Catalog;
+
+impl Job {
+    /// Blanks the matching records of all dead-letter topics. Returns their number per topic.
+    pub(super) fn blank_dead_letters(&mut self, filter: &RecordFilter) -> Result<BTreeMap<String, u64>> {
+        let (views, registry) = self.snapshot()?;
+        let topics = self.dead_letter_topics(registry.catalog());
+        let mut counts = BTreeMap::new();
+        let Some(table) = registry.catalog().find("TOLLGATE_BATCHES") else { return Ok(counts) };
+
+        for (partition, view) in (0..).zip(&views) {
+            for row in view.stream_rows(table) {
+                self.step()?;
+                let stored = TollgateBatchesRef::from(row.row());
+                let Some(name) = topics.get(&stored.topic()) else { continue };
+                let Some((batch, records)) = blanked(stored.batch(), filter)? else { continue };
+
+                self.check_revoked()?;
+                self.submitter_to(Some(partition))(LogReplace {
+                    topic: stored.topic(),
+                    part: stored.part(),
+                    next_offset: stored.next_offset(),
+                    batch,
+                })?;
+                *counts.entry(name.clone()).or_default() += records;
+            }
+        }
+
+        Ok(counts)
+    }
+
+    /// Returns the names of the dead-letter topics by the numbers of their logs.
+    fn dead_letter_topics(&self, catalog: &Catalog) -> BTreeMap<i64, String> {
+        let config = &self.service.config;
+        let imports = config.import.iter().map(|import| &import.name);
+        let configured = config.kafka.topics.iter().map(|topic| &topic.name);
+        let inputs = catalog.topics.iter().map(|topic| &topic.name).chain(configured).chain(imports);
+        let streams = catalog.tables.iter().filter(|table| table.is_stream());
+
+        let names = inputs.map(|name| dead_letters_of(name));
+        let names = names.chain(streams.map(|stream| export_errors_of(&stream.name)));
+        names.map(|name| (number_of(&declared_id(&name)), name)).collect()
+    }
+}
+
+/// Returns a batch in which the matching records are empty, and their number. Returns `None` if none match.
+fn blanked(bytes: &[u8], filter: &RecordFilter) -> Result<Option<(Bytes, u64)>> {
+    let Some(batch) = Batches::new(Bytes::copy_from_slice(bytes)).next().transpose()? else {
+        return Ok(None);
+    };
+    let mut writer = BatchWriter::new();
+    let mut count = 0;
+
+    // Dead letters are not compacted, so rewriting them in order keeps their offsets.
+    for record in batch.records(BATCH_BYTES_MAX)? {
+        let Record { timestamp_delta_ms, key, value, headers, .. } = record?;
+        let timestamp_ms = batch.head.time_ms(timestamp_delta_ms);
+
+        let header_values = headers.iter().map(|header| &header.value);
+        if [&key, &value].into_iter().chain(header_values).flatten().any(|part| filter.matches(part)) {
+            let headers = &[("tollgate.erased", Some(&b"true"[..]))];
+            writer.push(&NewRecord { timestamp_ms, key: None, value: None, headers });
+            count += 1;
+            continue;
+        }
+
+        let names = Vec::from_iter(headers.iter().map(|header| String::from_utf8_lossy(&header.key)));
+        let headers = names.iter().zip(&headers).map(|(name, header)| (&**name, header.value.as_deref()));
+        let headers = &Vec::from_iter(headers);
+        writer.push(&NewRecord { timestamp_ms, key: key.as_deref(), value: value.as_deref(), headers });
+    }
+
+    Ok(if count == 0 { None } else { Some((writer.finish(Compression::None, None)?.into(), count)) })
+}

@@ -1,0 +1,215 @@
+//! Protection and erasure of the copies of personal columns.
+
+use super::*;
+use crate::support::{files, kafka_client::batch};
+use tollgate_protocol::kafka::records::{Batches, Compression};
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (account VARCHAR(20) NOT NULL, id VARCHAR(20) NOT NULL, at TIMESTAMP NOT NULL,
+        email VARCHAR(40) NOT NULL PERSONAL, shop VARCHAR(20) NOT NULL, reasons VARCHAR(99));
+    PARTITION TABLE pays ON COLUMN account;
+    CREATE INDEX pays_of_account ON pays (account, at);
+    CREATE TABLE mailboxes (email VARCHAR(40) NOT NULL PRIMARY KEY, risk INTEGER);
+    PARTITION TABLE mailboxes ON COLUMN email;
+    CREATE STREAM decided (id VARCHAR(20) NOT NULL, email VARCHAR(40), reasons VARCHAR(99),
+        action VARCHAR(8));
+    CREATE TOPIC USING STREAM decided;
+    CREATE VIEW per_email (email, n) AS SELECT email, COUNT(*) FROM decided GROUP BY email;";
+
+const POLICY: &str = "
+    policy = 'pays'
+    event = { table = 'pays', time = 'at', id = 'id' }
+    http.path = '/pay'
+    kafka.topic = 'incoming'
+    publish.stream = 'decided'
+    lists = { emails = 'email', shops = 'shop' }
+    otherwise.action = 'PASS'
+
+    [entities]
+    holder = 'account'
+    mailbox = { column = 'email', row = 'mailboxes', read = 'strict' }
+    seller = { column = 'shop', read = 'strict' }
+
+    [tags]
+    seen = { of = 'mailbox', lasts = '1d' }
+    busy = { of = 'seller', lasts = '1d' }
+
+    [[rule]]
+    name = 'any'
+    when = 'id != \"\"'
+    action = 'STOP'
+    reason = 'Paid by {email}'
+    tag = ['seen', 'busy']
+    list = { emails = '1d', shops = '1d' }";
+
+const ANN: &str = "ann@forgotten.example";
+const BOB: &str = "bob@retained.example";
+
+fn deploy(server: &Server, schema: &str, policy: &str) {
+    let files = json!({ "schema.sql": schema, "pays.toml": policy });
+    post_as_admin(server, "packs/shop", json!({ "files": files, "allow_breaking_changes": true }));
+}
+
+/// Starts a server with one payment each by Ann and Bob. The user `clerk` lacks PERSONAL.
+fn shop(schema: &str, policy: &str) -> Server {
+    let server = Server::with(&secured());
+    deploy(&server, schema, policy);
+    add_user_with(&server, "clerk", &["SQLREAD", "STREAMREAD", "REVIEW", "read:incoming.errors"]);
+
+    for (id, email) in [("ann", ANN), ("bob", BOB)] {
+        let account = format!("{id}-account");
+        let event = json!({ "account": account, "id": id, "email": email, "shop": id.to_uppercase() });
+        administer(&server, "POST", "/pay", &event);
+    }
+    server
+}
+
+fn get(server: &Server, name: &str, path: &str) -> String {
+    server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body
+}
+
+fn sql(server: &Server, name: &str, text: &str) -> String {
+    server.request(&user(name), "POST", "/api/v1/sql", &json!({ "sql": text }).to_string()).unwrap().body
+}
+
+/// Returns the offset and the value of each record of a topic.
+fn records(server: &Server, topic: &str) -> Vec<(i64, String)> {
+    let data = fetch(&mut kafka(server, "admin"), topic);
+    let mut found = Vec::new();
+    for batch in Batches::new(data.records.0.concat().into()).map(Result::unwrap) {
+        for record in batch.records(1 << 20).unwrap().map(Result::unwrap) {
+            let value = String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned();
+            found.push((batch.head.base_offset + i64::from(record.offset_delta), value));
+        }
+    }
+
+    found
+}
+
+fn erase_ann(server: &Server) -> Output {
+    command(server, &["rules", "erase", "shop", "holder", "ann-account"], "")
+}
+
+#[test]
+fn copies_of_a_personal_column_are_masked_or_denied() {
+    let policy = format!("{POLICY}\nset = {{ 'mailbox.risk' = 1 }}");
+    let server = shop(SCHEMA, &policy);
+    let read_as = |name| {
+        let tables = ["pays", "decided", "per_email", "mailboxes"];
+        let rows = tables.map(|table| sql(&server, name, &format!("SELECT * FROM {table}")));
+        let paths = ["streams/DECIDED", "lists/emails", "lists/shops", "packs/shop/ledgers/busy/ANN"];
+        [rows, paths.map(|path| get(&server, name, path))].concat()
+    };
+
+    for (masked, clear) in read_as("clerk").into_iter().zip(read_as("admin")) {
+        assert!(clear.contains(ANN) && !masked.contains(ANN), "{clear}\n{masked}");
+    }
+    assert!(get(&server, "clerk", "lists/shops").contains("ANN"));
+    assert!(get(&server, "clerk", "streams/DECIDED").contains("STOP"));
+
+    let removal = json!({ "remove": [ANN] }).to_string();
+    assert_eq!(server.request(&user("clerk"), "POST", "/api/v1/lists/emails", &removal).unwrap().status, 403);
+    assert_eq!(
+        fetch(&mut kafka(&server, "clerk"), "incoming.errors").error,
+        ErrorCode::TopicAuthorizationFailed
+    );
+
+    let unmask = "ALTER STREAM decided ALTER COLUMN email SET NOT PERSONAL";
+    assert!(sql(&server, "admin", unmask).contains("DECIDED.EMAIL must stay PERSONAL"));
+
+    // The old rows and entries stay protected when the policy stops writing them.
+    let schema = SCHEMA.replace("action VARCHAR(8)", "action VARCHAR(8), more INTEGER");
+    let policy = POLICY.replace("publish.stream = 'decided'", "");
+    deploy(&server, &schema, &policy.replace("emails = 'email', ", "").replace("emails = '1d', ", ""));
+    assert!(!read_as("clerk").concat().contains(ANN));
+
+    run_sql(&server, unmask);
+    assert!(get(&server, "clerk", "streams/DECIDED").contains(ANN));
+}
+
+#[test]
+fn procedures_cannot_store_personal_values_unmasked() {
+    let server = Server::with(&secured());
+    run_sql(
+        &server,
+        "CREATE TABLE people (id INTEGER, email VARCHAR(40) PERSONAL, phone VARCHAR(40));
+         CREATE STREAM notes (text VARCHAR(99))",
+    );
+    let create = |body: &str| {
+        let head = "CREATE PROCEDURE p(given text) LANGUAGE plpgsql AS $$ DECLARE a text; b text; r record;";
+        postgres(&server, "admin").query(&format!("{head} BEGIN {body} END $$"))
+    };
+
+    for body in [
+        "INSERT INTO notes SELECT email FROM people;",
+        "SELECT email INTO a FROM people; b := 'to ' || a; INSERT INTO notes VALUES (b);",
+        "FOR r IN SELECT * FROM people LOOP INSERT INTO notes VALUES (b); b := a; a := r.email; END LOOP;",
+        "DELETE FROM people RETURNING email INTO a; INSERT INTO notes VALUES (a);",
+        "INSERT INTO notes VALUES (given); INSERT INTO people (email) VALUES (given);",
+    ] {
+        let response = create(body);
+        assert!(response.contains("NOTES.TEXT would store a personal value unmasked"), "{body}: {response}");
+    }
+
+    let in_sql = sql(&server, "admin", "CREATE PROCEDURE q AS INSERT INTO notes SELECT email FROM people");
+    assert!(in_sql.contains("NOTES.TEXT would store"), "{in_sql}");
+
+    let response =
+        create("SELECT phone INTO a FROM people WHERE email = given; INSERT INTO notes VALUES (a);");
+    assert!(!response.contains("would"), "{response}");
+
+    let mask_phone = "ALTER TABLE people ALTER COLUMN phone SET PERSONAL";
+    assert!(sql(&server, "admin", mask_phone).contains("NOTES.TEXT would store"));
+    run_sql(&server, "ALTER STREAM notes ALTER COLUMN text SET PERSONAL");
+    run_sql(&server, mask_phone);
+}
+
+#[test]
+fn erasure_blanks_all_copies_and_keeps_offsets() {
+    let mut server = shop(SCHEMA, POLICY);
+    let invalid = [("ann-account", ANN), ("bob-account", BOB)]
+        .map(|(account, email)| json!({ "account": account, "email": email }).to_string());
+    kafka(&server, "admin").produce("incoming", 0, batch(&invalid, Compression::None, None).into());
+
+    // This also puts the stream's rows in the cache of the Kafka port.
+    let topics = ["decided", "incoming.errors"];
+    let before = topics.map(|topic| records(&server, topic));
+    assert!(before.iter().all(|records| records[0].1.contains(ANN)), "{before:?}");
+
+    let text = printed(&erase_ann(&server), true);
+    assert!(text.contains("DECIDED: 1 blanked") && text.contains("incoming.errors: 1 blanked"), "{text}");
+
+    for _ in 0..2 {
+        for (topic, before) in topics.into_iter().zip(&before) {
+            let after = records(&server, topic);
+            assert!(after[0].0 == 0 && !after[0].1.contains("ann"), "{after:?}");
+            assert_eq!(after[1..], before[1..]);
+        }
+
+        // The shop keeps its tag and its list entry.
+        assert!(get(&server, "admin", "packs/shop/ledgers/busy/ANN").contains(r#""rule":"any""#));
+        assert!(get(&server, "admin", "lists/shops").contains("ANN"));
+
+        server.kill();
+        let contents = files::contents(&server.data_directory());
+        assert!(!contents.contains(ANN) && !contents.contains("ann-account") && contents.contains(BOB));
+        server.restart();
+    }
+}
+
+#[test]
+fn erasure_fails_and_names_what_retains_data() {
+    let views = "CREATE VIEW first (action, n, email) AS SELECT action, COUNT(*), MIN(email)
+            FROM decided GROUP BY action;
+        CREATE VIEW buyers (action, n, m) AS SELECT action, COUNT(*), COUNT(DISTINCT email)
+            FROM decided GROUP BY action;
+        CREATE TABLE referrals (referrer VARCHAR(20) PERSONAL);";
+    let server = shop(&format!("{SCHEMA}{views}"), POLICY);
+    run_sql(&server, "INSERT INTO referrals VALUES ('ann-account')");
+
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("view FIRST") && text.contains("view BUYERS"), "{text}");
+    assert!(text.contains("table REFERRALS"), "{text}");
+    assert!(!text.contains("verified") && !text.contains("PER_EMAIL"), "{text}");
+    assert!(!get(&server, "admin", "streams/DECIDED").contains(ANN));
+}
