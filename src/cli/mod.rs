@@ -19,6 +19,7 @@ mod log;
 mod logging;
 mod new;
 mod program;
+mod promote;
 #[cfg(feature = "demo")]
 #[cfg(test)]
 mod reference;
@@ -124,6 +125,7 @@ enum Command {
     Log(log::Log),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Promote(promote::Promote),
     Completions(completions::Completions),
 }
 
@@ -177,6 +179,7 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
         Command::Log(log) => log.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Promote(promote) => promote.run(),
         Command::Completions(completions) => completions.run(),
     }
 }

@@ -139,6 +139,11 @@ impl Restore {
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
                 )?;
                 print_line(&start_advice(data_dir, partitions, self.cell.as_deref())?)?;
+                print_line(&format!(
+                    "the copy waits to be promoted, and sends no backups, exports, webhooks or import offsets \
+                     until then; to replace the original, stop that and run `{} promote`",
+                    program()
+                ))?;
             }
         }
 

@@ -13,6 +13,7 @@ use std::{collections::BTreeMap, process::ExitCode};
 use tollgate_api_http_admin::health::{Health, Recovery};
 use tollgate_client::{ServerAddress, http};
 use tollgate_node::{
+    background::{WorkStatus, promotion},
     peers::report::ClusterReport,
     runtime::{disk_tier::DiskTierStats, watchdog::LongCall},
 };
@@ -58,6 +59,8 @@ struct Report {
     disk_tier: DiskTierStats,
     capacity: CapacityStatus,
     deployments: Vec<DeploymentProgress>,
+    #[serde(default)]
+    background: Vec<WorkStatus>,
     imports: Vec<ImportStatus>,
     log: LogStatus,
     ports: PortsStatus,
@@ -95,6 +98,9 @@ impl Status {
                 for error in &report.service.pack_errors {
                     print_line(&cell(&error.to_string()))?;
                 }
+                for work in report.background.iter().filter(|work| work.error.is_some()) {
+                    print_line(&cell(&work.to_string()))?;
+                }
                 for pending in &report.deployments {
                     print_line(&super::rules::pending::text(pending))?;
                 }
@@ -131,6 +137,7 @@ fn add_statistics(line: &mut Map<String, Json>, node: &ServerAddress, host_id: i
     line.insert("capacity".to_string(), json!(report.capacity));
     line.insert("deployments".to_string(), json!(report.deployments));
     line.insert("pack_errors".to_string(), json!(report.service.pack_errors));
+    line.insert("background".to_string(), json!(report.background));
     line.insert("imports".to_string(), json!(report.imports));
     line.insert("storage".to_string(), json!({ "tables": report.storage.tables }));
 
@@ -176,10 +183,17 @@ fn reasons(health: &Health) -> Vec<String> {
         health.writes_refused.as_ref().map(|reason| format!("writes are rejected: {reason}")),
         health.memory_warning.clone(),
         health.clock_warning.clone(),
+        health.awaits_promotion.then(|| promotion::AWAITED.to_string()),
         is_follower.then(|| "this node is not the leader (see `tollgate cluster status`)".to_string()),
     ];
 
-    conditions.into_iter().flatten().chain(health.long_calls.iter().map(long_call_text)).collect()
+    let failing = health.failing_work.iter().map(|work| cell(&work.to_string()));
+    conditions
+        .into_iter()
+        .flatten()
+        .chain(failing)
+        .chain(health.long_calls.iter().map(long_call_text))
+        .collect()
 }
 
 fn long_call_text(call: &LongCall) -> String {

@@ -77,6 +77,7 @@ fn backlog_of_unconfigured_target_survives_crash_and_backup() {
     let mut restore = restored.command(&["restore", "--data-dir", "data", "--partitions", "3"]);
     programs::run(restore.arg(server.data_directory().with_file_name("copy")));
     restored.restart();
+    restored.post_ok("/api/v1/admin/promote", "");
     check_export(&restored, destination.path());
 }
 

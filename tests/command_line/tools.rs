@@ -55,7 +55,7 @@ fn commands_without_server() {
     assert_eq!((help.code, help.err.as_str()), (0, ""));
 
     let commands = ["demo", "init", "serve", "load", "call", "status", "stream", "simulate", "replay", "log"];
-    for command in commands.into_iter().chain(["backup", "restore"]) {
+    for command in commands.into_iter().chain(["backup", "restore", "promote"]) {
         assert!(help.out.contains(&format!("\n  {command}")), "{command} in {}", help.out);
         let help = run(directory, &[command, "--help"]);
         assert!(help.code == 0 && help.out.contains("Usage: tollgate"), "{help:?}");

@@ -254,13 +254,14 @@ fn kill_node_at_each_step(store: &Store) {
     }
     server.kill();
 
-    // A restored node has all rows and continues to back up to the same location.
+    // A restored node has all rows and, once promoted, continues to back up to the same location.
     fs::remove_dir_all(server.data_directory()).unwrap();
     programs::run(&mut store.command(&server, &["restore", "s3://copies/killed", "--data-dir", "data"]));
     server.restart();
     let count = [Value::Varchar("SELECT COUNT(*) FROM cards".to_string())];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(cards.0 as i64)));
 
+    server.post_ok("/api/v1/admin/promote", "");
     cards.add(&server);
     wait_for_backup(&server);
     assert_eq!(store.restored_rows("killed", None), cards.0);
@@ -286,7 +287,7 @@ fn recover_from_outage_and_bad_credentials(store: &Store) {
         .expect("backups did not recover");
     assert_eq!([Some(timestamp_us), None].map(|until_us| store.restored_rows("away", until_us)), [1, 2]);
 
-    let log = server.wait_for_log("backup failed and will be retried");
+    let log = server.wait_for_log("backup upload failed and will be retried");
     assert!(!log.contains("hidden"), "{log}");
     assert!(!log.contains(&store.service.startup_values[1]), "{log}");
 

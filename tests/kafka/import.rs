@@ -926,15 +926,18 @@ fn import_is_paused_moved_and_reported_to_its_group() {
     wait_for(&setup.server, "log", |status| status["records"] == 3);
     assert_eq!(setup.rows("SELECT * FROM log ORDER BY number"), ["3", "4", "4"]);
 
+    wait::until_true(|| reported_offset(&setup, 0) == Offset::Offset(4)).expect("the group has the offset");
+}
+
+/// Returns the offset that the import `log` has reported to its consumer group.
+fn reported_offset(setup: &Setup, partition: i32) -> Offset {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", setup.broker.kafka.to_string()).set("group.id", "tollgate-log");
     let monitor: BaseConsumer = config.create().unwrap();
-    let is_reported = || {
-        let mut wanted = TopicPartitionList::new();
-        wanted.add_partition("log", 0);
-        monitor.committed_offsets(wanted, wait::TIMEOUT).unwrap().elements()[0].offset() == Offset::Offset(4)
-    };
-    wait::until_true(is_reported).expect("the group has the offset");
+
+    let mut wanted = TopicPartitionList::new();
+    wanted.add_partition("log", partition);
+    monitor.committed_offsets(wanted, wait::TIMEOUT).unwrap().elements()[0].offset()
 }
 
 #[test]
@@ -979,6 +982,16 @@ fn restore_continues_from_the_offsets_in_the_backup() {
     setup.server.restart();
     assert_eq!(wait_for_offsets(&setup.server, "log", 3)["records"], 1);
     assert_eq!(setup.rows("SELECT * FROM log ORDER BY number"), ["1", "2", "3"]);
+
+    // The copy consumes records, but reports its offsets only once it is promoted.
+    setup.source.produce("log", 1, [4]);
+    wait_for_offsets(&setup.server, "log", 4);
+    setup.source.produce("log", 1, [5]);
+    wait_for_offsets(&setup.server, "log", 5);
+    assert!(!matches!(reported_offset(&setup, 1), Offset::Offset(4..)));
+
+    run_cli(&setup.server, &["promote"]);
+    wait::until_true(|| reported_offset(&setup, 1) == Offset::Offset(5)).expect("the group has the offset");
 }
 
 #[test]

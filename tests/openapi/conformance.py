@@ -151,6 +151,7 @@ send("get", "model-files")
 send("delete", MODEL, sha256=sha256)
 send("post", "admin/snapshot")
 send("post", "admin/accept-clock")
+send("post", "admin/promote")
 send("get", "cluster", status=409)
 
 assert not problems, "\n".join(problems)

@@ -161,6 +161,7 @@ impl Shop {
         let partitions = if settings.partitions == 4 { "" } else { " --partitions 3" };
         self.run(&server, &format!("restore {backup} --data-dir {}{partitions}", data.display()));
         server.restart();
+        run_cli(&server, &["promote"]);
         server
     }
 }

@@ -64,6 +64,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "POST /api/v1/cluster/transfer", "operate"),
     ("http", "POST /api/v1/admin/drain", "operate"),
     ("http", "POST /api/v1/admin/backup", "backup"),
+    ("http", "POST /api/v1/admin/promote", "operate"),
     ("http", "POST /api/v1/bonus/claims", "allproc"),
     ("http", "GET /api/v1/decisions", "decisions review rules"),
     ("http", "GET /api/v1/decisions/groups?by=station_id", "decisions review rules"),

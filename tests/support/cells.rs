@@ -142,7 +142,11 @@ impl Cells {
             ]));
             assert!(output.contains("serve --config tollgate.toml --data-dir data`\n"), "{output}");
         }
+
         self.restart();
+        for server in self.servers.iter().rev().take(halves.len()) {
+            assert!(run_cli(server, &["promote"]).starts_with("promoted"));
+        }
     }
 
     /// Builds `tollgate cells ACTION` with further arguments.

@@ -274,6 +274,17 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     programs::run(restore.arg(node.data_directory().with_file_name("copy")));
     restored.restart();
 
+    // The copy sends nothing until it is promoted, not even on request.
+    post_as_admin(&restored, "webhooks/app", json!({ "url": endpoint.url(202), "enabled": true }));
+    post_as_admin(&restored, "webhooks/app/retry", json!({}));
+    assert_eq!(restored.post("/api/v1/webhooks/app/test", "").status, 409);
+    let is_withheld = |work: &Json| work["kind"] == "webhook" && work["state"] == "withheld";
+    wait::until_true(|| get(&restored, "status")["background"].as_array().unwrap().iter().any(is_withheld))
+        .expect("the sender waits");
+    wait_for(&restored, "app", json!({ "delivered": 0 }));
+    assert!(endpoint.received(202).is_empty());
+    post_as_admin(&restored, "admin/promote", json!({}));
+
     for (server, status) in [(node, 200), (&restored, 202)] {
         post_as_admin(server, "webhooks/app", json!({ "url": endpoint.url(status), "enabled": true }));
         post_as_admin(server, "webhooks/app/retry", json!({}));

@@ -8,6 +8,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
+use tollgate_node::background::WorkStatus;
 use tollgate_node::runtime::{
     recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall,
 };
@@ -46,6 +47,12 @@ pub struct Health {
     /// The errors in deployed packs, whose rules keep running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pack_errors: Vec<PackFault>,
+    /// Whether the database is a restored copy that sends nothing to the outside until `tollgate promote`.
+    #[serde(default)]
+    pub awaits_promotion: bool,
+    /// The background work that is failing or has stopped, without its errors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_work: Vec<WorkStatus>,
     /// Absent during recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeDiscovery>,
@@ -128,6 +135,8 @@ async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Js
         recovery: None,
         long_calls: service.long_calls,
         pack_errors: service.pack_errors,
+        awaits_promotion: service.awaits_promotion,
+        failing_work: service.failing_work,
         node: Some(NodeDiscovery {
             instance: context.identity.instance,
             host_id: context.identity.host_id(),
@@ -159,6 +168,8 @@ pub(crate) async fn show_recovering(
         recovery: Some(Recovery { applied_bytes, total_bytes }),
         long_calls: Vec::new(),
         pack_errors: Vec::new(),
+        awaits_promotion: false,
+        failing_work: Vec::new(),
         node: None,
     };
 

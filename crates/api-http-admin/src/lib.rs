@@ -27,6 +27,7 @@ mod openapi;
 mod pack_edits;
 mod pack_tools;
 pub mod packs;
+pub mod promotion;
 pub mod recovering;
 mod reference_data;
 pub mod session;
@@ -72,6 +73,7 @@ pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Ar
     table.add(admin, status::routes());
     table.add(admin, metrics::routes());
     table.add(admin, cluster::routes());
+    table.add(admin, promotion::routes());
     table.add(&(admin.clone(), admin::OperationLock::default()), admin::routes());
     table.add(&(admin.clone(), admin::OperationLock::default()), backup::routes());
 }

@@ -1,11 +1,14 @@
 //! `GET /api/v1/status`: returns the detailed status of this node, for operators.
 
 use crate::AdminContext;
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
-use tollgate_api_http::{route, routing::Routes};
-use tollgate_node::ports::listeners::Addresses;
+use tollgate_api_http::{
+    route,
+    routing::{Permission, Routes},
+};
+use tollgate_node::{ports::listeners::Addresses, security::Caller};
 use tollgate_services::status::node_status::NodeStatus;
 use utoipa::ToSchema;
 
@@ -39,9 +42,19 @@ pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
     get, path = "/api/v1/status", tag = "monitoring",
     responses((status = 200, description = "The status", body = StatusReport))
 )]
-async fn get_status(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
+async fn get_status(
+    State(context): State<Arc<AdminContext>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<StatusReport> {
+    let mut node = NodeStatus::gather(&context.status);
+    if !caller.privileges().has(Permission::Admin) {
+        for work in &mut node.background {
+            work.error = None;
+        }
+    }
+
     let Addresses { volt, http, kafka, postgres } = context.identity.addresses;
     let listen = ListenAddresses { volt, http, kafka, postgres };
     let disk_free_bytes_min = context.config.limits.disk_free_bytes;
-    Json(StatusReport { node: NodeStatus::gather(&context.status), listen, disk_free_bytes_min })
+    Json(StatusReport { node, listen, disk_free_bytes_min })
 }

@@ -20,7 +20,7 @@ use tollgate_casework::webhooks::{
     queue::{DeliveryState, WebhookQueue},
 };
 use tollgate_export::webhooks::{WebhookService, new_secret, parse_url, send_test};
-use tollgate_node::{calls::system, security::Caller};
+use tollgate_node::{background::promotion, calls::system, security::Caller};
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
@@ -324,6 +324,10 @@ async fn test_webhook(
     Path(name): Path<String>,
 ) -> Result<Json<WebhookTestResult>> {
     let webhook = find(&context, &name).await?.webhook;
+    if context.http.board.supervisor.awaits_promotion() {
+        return Err(ApiError::new(StatusCode::CONFLICT, "conflict", promotion::AWAITED));
+    }
+
     // Loading the CA certificates must not delay decisions.
     budget::offload_handler().await;
     let record = caller.begin_change(format!("webhook {name}: test message"));

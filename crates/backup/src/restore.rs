@@ -26,7 +26,8 @@ use tollgate_cluster::{
     snapshot::{self, SnapshotHeader},
 };
 use tollgate_disk::data_file_name;
-use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORED};
+use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORE_ID, RESTORED};
+use tollgate_sys::clock;
 
 /// The subdirectory that holds the unchanged backup during a repartitioning or a key rotation.
 const STAGING: &str = "staging";
@@ -137,9 +138,9 @@ impl<'a> Restorable<'a> {
                 let _ = fs::remove_dir_all(data_dir.join(name));
             }
 
-            let _ = fs::remove_file(data_dir.join("identity.toml"));
-            let _ = fs::remove_file(data_dir.join(RESTORED));
-            let _ = fs::remove_file(data_dir.join(NO_COMPILED_SCHEMAS));
+            for name in ["identity.toml", RESTORED, RESTORE_ID, NO_COMPILED_SCHEMAS] {
+                let _ = fs::remove_file(data_dir.join(name));
+            }
             if is_new {
                 let _ = fs::remove_dir(data_dir);
             }
@@ -176,7 +177,6 @@ impl<'a> Restorable<'a> {
         let backup = self.source.backup;
         mark_restored(data_dir)?;
         File::open(data_dir.join("snapshots"))?.sync_all()?;
-        File::open(data_dir)?.sync_all()?;
 
         // Write the identity file last, so that a server cannot start on a partial restore.
         let path = data_dir.join("identity.toml");
@@ -425,11 +425,17 @@ fn earliest_restorable_us(
     Ok(plan.ok().map(|plan| plan.earliest_us))
 }
 
-/// Records the time of the restore, by which Parquet exports notice it.
+/// Records the time of the restore, by which Parquet exports notice it, and the ID that keeps the copy silent
+/// until it is promoted.
 fn mark_restored(data_dir: &Path) -> io::Result<()> {
-    let mut file = create(&data_dir.join(RESTORED))?;
-    write!(file, "{}", tollgate_sys::clock::wall_us())?;
-    file.sync_all()
+    for (name, number) in [(RESTORED, clock::wall_us()), (RESTORE_ID, (clock::entropy() >> 1) as i64)] {
+        let mut file = create(&data_dir.join(name))?;
+        write!(file, "{number}")?;
+        file.sync_all()?;
+    }
+
+    // The identity, which lets a server start, must not become durable without these files.
+    File::open(data_dir)?.sync_all()
 }
 
 fn create(path: &Path) -> io::Result<File> {

@@ -12,7 +12,7 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tollgate_cluster::{
     consensus::GROUP,
@@ -23,12 +23,15 @@ use tollgate_cluster::{
 use tollgate_config::limits;
 use tollgate_disk::{DataFile, Disk, DiskFile, RealDisk, data_file_name};
 use tollgate_lsm::Lease;
-use tollgate_node::runtime::{
-    directory,
-    disk_tier::{self, DiskTier},
-    replication::Replication,
+use tollgate_node::{
+    background::RateLimiter,
+    runtime::{
+        directory,
+        disk_tier::{self, DiskTier},
+        replication::Replication,
+    },
 };
-use tollgate_sys::clock;
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Timeout for borrowing the segments. The log thread responds between rounds, so only a failing disk takes
 /// this long.
@@ -206,7 +209,10 @@ impl Source {
             return;
         }
 
-        let mut limiter = RateLimiter::new(bytes_per_second);
+        // Only the client ends this backup.
+        let stop = StopSignal::default();
+        let started = clock::now();
+        let mut limiter = RateLimiter::new(bytes_per_second, &stop);
         for offered in &self.offer.files {
             let mut from = offered.from;
             while from < offered.file.bytes {
@@ -223,13 +229,13 @@ impl Source {
                 }
 
                 from += bytes;
-                limiter.spend(bytes);
+                limiter.spend(bytes).expect("the signal is never set");
             }
         }
 
         if send(protocol::frame(&[])) {
-            let ms = limiter.started.elapsed().as_millis() as u64;
-            tracing::info!(bytes = limiter.spent, ms, "backup sent");
+            let ms = started.elapsed().as_millis() as u64;
+            tracing::info!(bytes = limiter.spent_bytes(), ms, "backup sent");
         }
     }
 }
@@ -294,33 +300,6 @@ fn offer(
     }
 
     Ok(OfferedFile { file: FileState { mark: mark(bytes)?, name, bytes }, from })
-}
-
-/// A limit on the read rate, which keeps the log's sync latency low.
-pub(crate) struct RateLimiter {
-    bytes_per_second: u64,
-    started: Instant,
-    spent: u64,
-}
-
-impl RateLimiter {
-    /// Creates a limiter. A rate of 0 means unlimited.
-    pub(crate) fn new(bytes_per_second: u64) -> RateLimiter {
-        RateLimiter { bytes_per_second, started: clock::now(), spent: 0 }
-    }
-
-    /// Accounts for `bytes` and sleeps if the rate has been exceeded.
-    pub(crate) fn spend(&mut self, bytes: u64) {
-        self.spent += bytes;
-        if self.bytes_per_second == 0 {
-            return;
-        }
-
-        let due = Duration::from_secs_f64(self.spent as f64 / self.bytes_per_second as f64);
-        if let Some(ahead) = due.checked_sub(self.started.elapsed()) {
-            std::thread::park_timeout(ahead);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,13 +9,14 @@ use crate::{
     error::ExportError,
     partition_export::{PartitionExport, SendOutcome, untag},
     progress::{Failure, WINDOW_ROWS},
-    retry::{self, Backoff},
+    retry,
     target::{self, DeliveryReport, Producer},
     topics::Topics,
 };
 use rdkafka::{error::KafkaError, producer::Producer as _};
 use std::time::Duration;
 use tollgate_config::export::ExportConfig;
+use tollgate_node::background::Backoff;
 use tollgate_sys::{clock, stop::StopSignal};
 
 /// Time between polls while rows are in flight.
@@ -57,8 +58,7 @@ impl AtLeastOnce {
                 partition_export.stats.record_error(&error.to_string());
             }
 
-            let wait = Duration::from_millis(self.backoff.failed());
-            stop.wait_until(clock::now() + wait);
+            stop.wait_until(clock::now() + self.backoff.failed());
         }
 
         for partition_export in &mut self.partition_exports {

@@ -11,7 +11,7 @@ use crate::{
     error::ExportError,
     partition_export::{PartitionExport, untag},
     progress::WINDOW_ROWS,
-    retry::{self, Backoff, RetryAction},
+    retry::{self, RetryAction},
     target::{self, PROGRESS_TOPIC, Producer, REQUEST_TIMEOUT, TRANSACTION_TIMEOUT},
     topics::Topics,
 };
@@ -21,6 +21,7 @@ use rdkafka::{
 };
 use std::time::{Duration, Instant};
 use tollgate_config::export::ExportConfig;
+use tollgate_node::background::Backoff;
 use tollgate_sys::{clock, stop::StopSignal};
 
 /// Time after which a transaction is committed.
@@ -95,8 +96,7 @@ impl ExactlyOnce {
 
     fn back_off(&mut self, cause: &ExportError, stop: &StopSignal) {
         self.partition_export.stats.record_error(&cause.to_string());
-        let wait = Duration::from_millis(self.backoff.failed());
-        stop.wait_until(clock::now() + wait);
+        stop.wait_until(clock::now() + self.backoff.failed());
     }
 
     /// Creates a producer and uses it until the export stops or the producer fails.

@@ -39,24 +39,20 @@ use exactly_once::ExactlyOnce;
 use lake::{StreamExport, TableExport};
 use partition_export::PartitionExport;
 use stats::PartitionExportStats;
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-    thread::JoinHandle,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, thread::JoinHandle, time::Instant};
 use tollgate_config::{
     StorageLocation,
     export::{ExportConfig, ExportFormat, ExportMode},
 };
 use tollgate_formats::{Encoder, Format, Options};
 use tollgate_node::{
-    calls::schema_change::SchemaDependent, runtime::thread::join, settings::replicated::ReplicatedConfig,
+    background::WorkKind, calls::schema_change::SchemaDependent, runtime::thread::join,
+    settings::replicated::ReplicatedConfig,
 };
 use tollgate_procedures::builtin::lake::LakeStart;
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
-use tollgate_sys::{clock, stop::StopSignal};
+use tollgate_sys::stop::StopSignal;
 
 /// Rejects an export that requires a Cargo feature that this build lacks.
 pub fn check_features(export: &ExportConfig) -> Result<()> {
@@ -143,95 +139,88 @@ impl Exports {
         let start = LakeStart { exports: names, restored_us: node.restored_us };
 
         // A restore or a removed export must be recorded even if no Parquet export runs now.
+        let work = node.supervisor.register(WorkKind::Maintenance, "export state");
         let caller = Caller::new(node.clone(), "")?;
         let call = start.clone();
-        exports.spawn(Vec::new(), move |stop| {
-            while caller.call_all(&call).is_err() && !stop.is_stopped() {
-                stop.wait_until(clock::now() + Duration::from_secs(1));
-            }
-        })?;
+        exports.threads.push(work.spawn_thread(exports.stop.clone(), move || Ok(caller.call_all(&call)?))?);
 
         for export in configured {
+            let all = node.stats.for_export(&export.name);
             if export.is_lake() {
-                exports.start_lake(export, &start, node)?;
-                continue;
-            }
-
-            let mut partition_exports = Vec::new();
-            for stats in &node.stats.for_export(&export.name) {
-                partition_exports.push(partition_export(node, export, stats)?);
-            }
-
-            match export.mode() {
-                ExportMode::AtLeastOnce => {
-                    let stats = partition_exports
-                        .iter()
-                        .map(|partition_export| partition_export.stats.clone())
-                        .collect();
-                    let worker = AtLeastOnce::new(
-                        export.clone(),
-                        Caller::new(node.clone(), &export.name)?,
-                        partition_exports,
-                    );
-                    exports.spawn(stats, move |stop| worker.run(stop))?;
-                }
-                ExportMode::ExactlyOnce => {
-                    for partition_export in partition_exports {
-                        let stats = vec![partition_export.stats.clone()];
-                        let worker = ExactlyOnce::new(
-                            export.clone(),
-                            Caller::new(node.clone(), &export.name)?,
-                            partition_export,
-                        );
-                        exports.spawn(stats, move |stop| worker.run(stop))?;
-                    }
-                }
+                exports.start_lake(export, all, &start, node)?;
+            } else {
+                exports.start_kafka(export, all, node)?;
             }
         }
 
         Ok(exports)
     }
 
+    fn start_kafka(
+        &mut self,
+        export: &ExportConfig,
+        all: Vec<Arc<PartitionExportStats>>,
+        node: &SourceNode,
+    ) -> Result<()> {
+        match export.mode() {
+            ExportMode::AtLeastOnce => self.spawn(export, node, move |export, caller, stop| {
+                let partitions = all.iter().map(|stats| partition_export(&caller.node, &export, stats));
+                let partitions = partitions.collect::<Result<_>>()?;
+                AtLeastOnce::new(export, caller, partitions).run(stop);
+                Ok(())
+            }),
+            ExportMode::ExactlyOnce => all.into_iter().try_for_each(|stats| {
+                self.spawn(export, node, move |export, caller, stop| {
+                    let partition = partition_export(&caller.node, &export, &stats)?;
+                    ExactlyOnce::new(export, caller, partition).run(stop);
+                    Ok(())
+                })
+            }),
+        }
+    }
+
     /// Starts separate threads for streams and tables, so that a large table export does not delay stream
     /// rows.
-    fn start_lake(&mut self, export: &ExportConfig, start: &LakeStart, node: &SourceNode) -> Result<()> {
-        let (tables, streams): (Vec<_>, Vec<_>) =
-            node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
+    fn start_lake(
+        &mut self,
+        export: &ExportConfig,
+        all: Vec<Arc<PartitionExportStats>>,
+        start: &LakeStart,
+        node: &SourceNode,
+    ) -> Result<()> {
+        let (tables, streams): (Vec<_>, Vec<_>) = all.into_iter().partition(|stats| stats.mode.is_none());
         if !streams.is_empty() {
-            let caller = Caller::new(node.clone(), &export.name)?;
-            let worker = StreamExport::new(export.clone(), caller, start.clone(), &streams);
-            self.spawn(streams, move |stop| worker.run(stop))?;
+            let start = start.clone();
+            self.spawn(export, node, move |export, caller, stop| {
+                StreamExport::new(export, caller, start.clone(), &streams).run(stop);
+                Ok(())
+            })?;
         }
         if !tables.is_empty() {
-            let worker = TableExport {
-                export: export.clone(),
-                caller: Caller::new(node.clone(), &export.name)?,
-                tables,
-            };
-            self.spawn(worker.tables.clone(), move |stop| worker.run(stop))?;
+            self.spawn(export, node, move |export, caller, stop| {
+                TableExport { export, caller, tables: tables.clone() }.run(stop);
+                Ok(())
+            })?;
         }
 
         Ok(())
     }
 
-    /// Spawns an export thread. A panic marks the export as stopped and does not affect the rest of the node.
+    /// Spawns a supervised thread. `run` must create its worker, so that a restart after a panic resumes from
+    /// the stored position.
     fn spawn(
         &mut self,
-        stats: Vec<Arc<PartitionExportStats>>,
-        work: impl FnOnce(&Arc<StopSignal>) + Send + 'static,
+        export: &ExportConfig,
+        node: &SourceNode,
+        run: impl Fn(ExportConfig, Caller, &Arc<StopSignal>) -> Result<()> + Send + 'static,
     ) -> Result<()> {
+        let work = node.supervisor.register(WorkKind::Export, &export.name);
+        let export = export.clone();
+        let node = node.clone();
         let stop = self.stop.clone();
-        let guarded = move || {
-            if catch_unwind(AssertUnwindSafe(|| work(&stop))).is_err() {
-                for stats in &stats {
-                    stats.mark_stopped("the export thread panicked; see the server log");
-                }
-            }
-        };
 
-        let thread = std::thread::Builder::new().name("export".to_string());
-        let thread = thread.spawn(guarded).context("cannot start an export thread")?;
-        self.threads.push(thread);
+        let body = move || run(export.clone(), Caller::new(node.clone(), &export.name)?, &stop);
+        self.threads.push(work.spawn_thread(self.stop.clone(), body)?);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use crate::{
     dead_letters::{self, DeadLetter},
     error::ExportError,
     progress::{Failure, Progress},
-    retry::{self, Backoff},
+    retry,
     stats::PartitionExportStats,
     target::Producer,
 };
@@ -19,7 +19,7 @@ use rdkafka::{
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tollgate_config::export::ExportConfig;
 use tollgate_formats::Encoder;
-use tollgate_node::calls::stream_read::SliceRange;
+use tollgate_node::{background::Backoff, calls::stream_read::SliceRange};
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
 use tollgate_schema::row::{Layout, RowRef};
 use tollgate_storage::StreamSlice;
@@ -343,7 +343,7 @@ impl PartitionExport {
         ));
 
         self.progress.clear_poison();
-        self.retry_at_ms = Some(now_ms() + self.backoff.failed());
+        self.retry_at_ms = Some(now_ms() + self.backoff.failed().as_millis() as u64);
         Ok(SendOutcome::Partial)
     }
 

@@ -1,4 +1,4 @@
-//! Classifies errors from the target and computes the retry backoff. This module reads no clock.
+//! Classifies errors from the target, and decides where an export resumes. This module reads no clock.
 
 use crate::progress::Failure;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -53,28 +53,6 @@ pub(crate) fn classify_transaction_error(error: &KafkaError, is_expired: bool) -
     }
 }
 
-/// Exponential backoff for consecutive failures.
-#[derive(Debug, Default)]
-pub(crate) struct Backoff {
-    failures: u32,
-}
-
-const INITIAL_DELAY_MS: u64 = 100;
-const DELAY_MAX_MS: u64 = 10_000;
-
-impl Backoff {
-    /// Records a failure and returns the delay in milliseconds.
-    pub(crate) fn failed(&mut self) -> u64 {
-        let wait_ms = INITIAL_DELAY_MS << self.failures.min(16);
-        self.failures += 1;
-        wait_ms.min(DELAY_MAX_MS)
-    }
-
-    pub(crate) fn succeeded(&mut self) {
-        self.failures = 0;
-    }
-}
-
 /// The reason an exactly-once export cannot resume from the target's checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ResumeError {
@@ -113,20 +91,6 @@ pub(crate) fn resume_offset(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn backoff_doubles_up_to_a_limit() {
-        let mut backoff = Backoff::default();
-        let waits: Vec<u64> = (0..9).map(|_| backoff.failed()).collect();
-        assert_eq!(waits, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
-
-        for _ in 0..100 {
-            assert!(backoff.failed() == DELAY_MAX_MS);
-        }
-
-        backoff.succeeded();
-        assert_eq!(backoff.failed(), INITIAL_DELAY_MS);
-    }
 
     #[test]
     fn checkpoint_takes_precedence_over_local_position() {

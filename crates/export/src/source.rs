@@ -3,7 +3,9 @@
 use crate::stats::ExportStats;
 use std::sync::Arc;
 use tollgate_engine::high_watermarks::HighWatermarks;
-use tollgate_node::{calls::router::CallRouter, runtime::executors::Executors, security::Security};
+use tollgate_node::{
+    background::Supervisor, calls::router::CallRouter, runtime::executors::Executors, security::Security,
+};
 use tollgate_services::schema_registry::Schemas;
 
 /// Handles to the node whose rows are exported.
@@ -22,5 +24,6 @@ pub struct SourceNode {
     pub high_watermarks: Arc<HighWatermarks>,
     pub schemas: Arc<Schemas>,
     pub security: Arc<Security>,
+    pub supervisor: Arc<Supervisor>,
     pub stats: Arc<ExportStats>,
 }

@@ -9,6 +9,7 @@ use std::sync::{
 };
 use tollgate_config::export::{ExportConfig, ExportMode};
 use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
+use tollgate_node::background::{Supervisor, Work, WorkKind, promotion};
 use tollgate_schema::catalog::{Catalog, JOURNAL_STREAM, TableId};
 use tollgate_services::status::exports::{ExportState, ExportStatusSource, LakeFiles, PartitionExportStatus};
 use tollgate_sys::clock;
@@ -35,20 +36,25 @@ pub(crate) struct PartitionExportStats {
     pub(crate) dead_letters: AtomicU64,
     lost_rows: AtomicU64,
     health: Mutex<Health>,
+    work: Work,
 }
 
 #[derive(Debug)]
 struct Health {
     state: ExportState,
     last_error: Option<String>,
-    /// Whether a warning has been logged since the last successful delivery.
-    has_warned: bool,
     files: Option<LakeFiles>,
 }
 
 impl ExportStats {
     /// Creates the stats for `exports`, which must already have been validated against `catalog`.
-    pub fn register(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
+    pub fn register(
+        &self,
+        exports: &[ExportConfig],
+        catalog: &Catalog,
+        partitions: PartitionId,
+        supervisor: &Supervisor,
+    ) {
         let mut partition_exports = Vec::new();
         for export in exports {
             let streams = export.streams(catalog).unwrap_or_default().into_iter();
@@ -79,9 +85,9 @@ impl ExportStats {
                         health: Mutex::new(Health {
                             state: ExportState::Starting,
                             last_error: None,
-                            has_warned: false,
                             files: export.is_lake().then(LakeFiles::default),
                         }),
+                        work: supervisor.register(WorkKind::Export, &export.name),
                     }));
                 }
             }
@@ -133,6 +139,13 @@ impl PartitionExportStats {
 
         // The lag is unknown until the position has been loaded.
         let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
+
+        let (state, last_error) = if self.work.is_withheld() {
+            (ExportState::Waiting, Some(promotion::AWAITED.to_string()))
+        } else {
+            (state, last_error)
+        };
+
         PartitionExportStatus {
             export: self.export.clone(),
             mode: self.mode.map_or("full_table", ExportMode::name).to_string(),
@@ -158,6 +171,7 @@ impl PartitionExportStats {
         let mut health = self.health.lock();
         if health.state != ExportState::Stopped {
             health.state = ExportState::Running;
+            self.work.succeeded();
         }
     }
 
@@ -165,10 +179,6 @@ impl PartitionExportStats {
     pub(crate) fn record_delivered(&self, rows: u64) {
         self.rows.fetch_add(rows, Relaxed);
         self.mark_running();
-        if std::mem::take(&mut self.health.lock().has_warned) {
-            let PartitionExportStats { export, stream_name, partition, .. } = self;
-            tracing::info!(export, stream = stream_name, partition, "export resumed");
-        }
     }
 
     /// Records a written Parquet file and its row count.
@@ -181,33 +191,29 @@ impl PartitionExportStats {
         self.record_delivered(rows);
     }
 
-    /// Records an error that will be retried. Only the first error since the last delivery is logged as a
-    /// warning.
+    /// Records an error that will be retried.
     pub(crate) fn record_error(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
         let mut health = self.health.lock();
-        let PartitionExportStats { export, stream_name, partition, .. } = self;
-        if !std::mem::replace(&mut health.has_warned, true) {
-            tracing::warn!(export, stream = stream_name, partition, "export failed and will retry: {error}");
-        } else {
-            tracing::debug!(export, stream = stream_name, partition, "export is still failing: {error}");
-        }
-
         health.last_error = Some(error.to_string());
         if health.state != ExportState::Stopped {
             health.state = ExportState::Waiting;
+            self.work.failed(self.locate(error));
         }
     }
 
     /// Records a fatal error.
     pub(crate) fn mark_stopped(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
-        let PartitionExportStats { export, stream_name, partition, .. } = self;
-        tracing::error!(export, stream = stream_name, partition, "export stopped: {error}");
+        self.work.stopped(self.locate(error));
 
         let mut health = self.health.lock();
         health.state = ExportState::Stopped;
         health.last_error = Some(error.to_string());
+    }
+
+    fn locate(&self, error: &str) -> String {
+        format!("partition {} of {}: {error}", self.partition, self.stream_name)
     }
 
     /// Records rows before offset `next` that were trimmed without being exported.

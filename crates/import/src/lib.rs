@@ -4,7 +4,7 @@
 //! (`tollgate_procedures::builtin::imports`). The brokers' copy of the offsets is only for lag monitors.
 //!
 //! In reading order:
-//! - `supervisor` runs one thread per import. It watches the topic and the stored state, and reports status.
+//! - `controller` runs one thread per import. It watches the topic and the stored state, and reports status.
 //! - `reader` runs while nothing prevents it, on a second thread. It consumes and applies batches of records.
 //! - `merge` orders the records of all partitions by time. It performs no I/O.
 //! - `order` keeps related imports in time order.
@@ -13,18 +13,19 @@
 //! - `source` and `native` access the external cluster.
 
 mod cell;
+mod controller;
 mod error;
 mod merge;
 mod native;
 mod order;
 mod reader;
 mod source;
-mod supervisor;
 mod target;
 
 pub use error::ImportError;
 
 use anyhow::{Context, Result};
+use controller::Controller;
 use order::{Peers, Progress, UNKNOWN_US};
 use parking_lot::Mutex;
 use source::Source;
@@ -37,9 +38,9 @@ use std::{
     thread::JoinHandle,
     time::Instant,
 };
-use supervisor::Supervisor;
 use tollgate_config::import::{ImportConfig, Position};
 use tollgate_node::{
+    background::{Supervisor, WorkKind},
     calls::{
         CallError,
         router::CallRouter,
@@ -75,12 +76,12 @@ pub fn check(import: &ImportConfig) -> Result<()> {
 pub struct Imports {
     all: Vec<Arc<Import>>,
     router: Arc<CallRouter>,
-    /// The supervisors, while this node is the leader.
-    running: Mutex<Option<Supervisors>>,
+    /// The controllers, while this node is the leader.
+    running: Mutex<Option<Controllers>>,
 }
 
 /// The threads of one leader epoch.
-pub struct Supervisors {
+pub struct Controllers {
     stop: Arc<StopSignal>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -186,7 +187,7 @@ impl Imports {
     /// # Errors
     ///
     /// Fails if a thread cannot be started.
-    pub fn start(&self) -> Result<()> {
+    pub fn start(&self, supervisor: &Supervisor) -> Result<()> {
         // An import that is no longer configured must not delay expiry. If this fails, its clock expires.
         let router = self.router.clone();
         let names = Vec::from_iter(self.all.iter().map(|import| import.config.name.clone()));
@@ -195,20 +196,22 @@ impl Imports {
         });
 
         let mut running = self.running.lock();
-        let supervisors = running.insert(Supervisors { stop: Arc::default(), threads: Vec::new() });
+        let controllers = running.insert(Controllers { stop: Arc::default(), threads: Vec::new() });
         for import in &self.all {
-            let supervisor = Supervisor::new(import.clone(), supervisors.stop.clone());
-            let thread = std::thread::Builder::new().name("import".to_string());
-            let thread = thread.spawn(move || supervisor.run()).context("cannot start an import thread")?;
-            supervisors.threads.push(thread);
+            let work = supervisor.register(WorkKind::Import, &import.config.name);
+            let reports = supervisor.register(WorkKind::ImportOffsets, &import.config.name);
+            let stop = controllers.stop.clone();
+
+            let mut controller = Controller::new(import.clone(), stop.clone(), work.clone(), reports);
+            controllers.threads.push(work.spawn_thread(stop, move || Ok(controller.run()?))?);
         }
 
         Ok(())
     }
 
     /// Asks the imports to stop, and returns their threads if they were running.
-    pub fn stop(&self) -> Option<Supervisors> {
-        self.running.lock().take().inspect(|supervisors| supervisors.stop.stop())
+    pub fn stop(&self) -> Option<Controllers> {
+        self.running.lock().take().inspect(|controllers| controllers.stop.stop())
     }
 
     /// Pauses or resumes an import. No record is applied after a pause has returned.
@@ -265,7 +268,7 @@ impl Imports {
     }
 }
 
-impl Supervisors {
+impl Controllers {
     /// Waits until `deadline` for the threads to close their clients.
     pub fn join(self, deadline: Instant) {
         for thread in self.threads {

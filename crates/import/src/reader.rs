@@ -1,6 +1,6 @@
 //! Consumes a topic from the stored offsets, and applies its records in batches.
 //!
-//! A reader never recovers from an error. Its supervisor starts another in a new epoch, which fences this
+//! A reader never recovers from an error. Its controller starts another in a new epoch, which fences this
 //! one's batches and reads the offsets that did commit.
 
 use crate::{
@@ -114,7 +114,7 @@ impl Reader {
         *self.import.progress.reader.lock() = Some(thread::current());
 
         while !should_stop.load(Relaxed) {
-            // The supervisor reports connection errors. A record here would bypass the merge.
+            // The controller reports connection errors. A record here would bypass the merge.
             while let Some(event) = consumer.poll(Duration::ZERO) {
                 assert!(event.is_err(), "each partition has its own queue");
             }

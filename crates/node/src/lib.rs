@@ -4,10 +4,12 @@
 //! - [`security`] authenticates and authorizes callers, and writes the audit log.
 //! - [`calls`] admits calls and routes them to executors.
 //! - [`runtime`] runs the executor, log and snapshot threads, and recovers the data directory.
+//! - [`background`] supervises background work, and keeps a restored copy silent.
 //! - [`peers`] connects the nodes of a cluster.
 //! - [`settings`] converts the configuration, and loads the packs that it names.
 //! - [`traces`] exports OpenTelemetry spans.
 
+pub mod background;
 pub mod calls;
 pub mod peers;
 pub mod ports;

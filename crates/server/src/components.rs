@@ -207,8 +207,12 @@ impl Services {
             security: security.clone(),
         });
 
-        let webhooks =
-            WebhookService::new(core.router.clone(), core.high_watermarks.clone(), security.clone());
+        let webhooks = WebhookService::new(
+            core.router.clone(),
+            core.high_watermarks.clone(),
+            security.clone(),
+            core.board.supervisor.clone(),
+        );
         Ok(Services {
             security,
             ports,

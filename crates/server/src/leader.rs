@@ -24,6 +24,7 @@ use tollgate_engine::engine::Engine;
 use tollgate_export::{Exports, SourceNode};
 use tollgate_import::Imports;
 use tollgate_node::{
+    background::promotion,
     calls::schema_change::breaking_changes,
     runtime::{replication::Leadership, thread::guarded},
     security::Security,
@@ -130,6 +131,7 @@ impl LeaderTasks {
                 high_watermarks: core.high_watermarks.clone(),
                 schemas: services.schemas.clone(),
                 security: services.security.clone(),
+                supervisor: core.board.supervisor.clone(),
                 stats: services.export_stats.clone(),
             },
             core,
@@ -179,6 +181,10 @@ impl LeaderTasks {
         core.clock.check(&core.replication, &core.router, core.board.last_timestamp_us());
 
         self.apply_schemas(leader_epoch).await?;
+
+        // The next step can hand the leadership to a member that knows nothing of the restore.
+        promotion::take_over(&core.board.supervisor, &core.router, &core.executors, &core.config.data_dir)
+            .await?;
         token_key::activate(core).await?;
 
         // Schema files can also break stored procedures that they do not declare. The others remain usable.
@@ -206,7 +212,7 @@ impl LeaderTasks {
         self.tolerate(
             leader_epoch,
             "imports are stopped while this node is the leader",
-            self.imports.start(),
+            self.imports.start(&core.board.supervisor),
         )?;
         Ok(())
     }
@@ -366,7 +372,8 @@ impl LeaderTasks {
         let exports = self.core.data_config.exports();
         let registry = self.core.router.registry();
         tollgate_export::check(&exports, registry.catalog())?;
-        self.export_source.stats.register(&exports, registry.catalog(), self.core.config.partitions);
+        let SourceNode { stats, supervisor, .. } = &self.export_source;
+        stats.register(&exports, registry.catalog(), self.core.config.partitions, supervisor);
 
         let (restored_us, epoch) =
             tollgate_node::runtime::directory::restore_marks(&self.core.config.data_dir)?;

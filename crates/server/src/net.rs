@@ -23,6 +23,7 @@ use tollgate_api_volt::SystemState;
 use tollgate_config::Durability;
 use tollgate_engine::engine::Engine;
 use tollgate_node::{
+    background::promotion,
     peers::relay::IncomingRelay,
     ports::{
         balancer::Balancer,
@@ -183,6 +184,11 @@ fn spawn_tasks(
 
     if core.cluster.is_some() {
         tokio::spawn(leader_tasks.clone().follow_leadership());
+        tokio::spawn(promotion::follow(
+            core.board.supervisor.clone(),
+            core.executors.clone(),
+            core.replication.clone(),
+        ));
     }
     if core.config.durability == Durability::Sync {
         tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));

@@ -9,6 +9,7 @@
 //! - [`task_times`]: the schedule state of tasks.
 //! - [`accounts`] and [`audit`]: users, roles and the audit log.
 //! - [`replies`]: the replies to calls with an idempotency key.
+//! - [`restores`]: whether a restored copy has been promoted.
 //! - [`cell`]: the keys that the database holds.
 //! - [`data_key`]: the encrypted key from which tokens are derived.
 //!
@@ -27,6 +28,7 @@ pub mod logs;
 pub mod producers;
 pub mod registry;
 pub mod replies;
+pub mod restores;
 pub mod streams;
 mod system_tables;
 pub mod task_times;
@@ -51,6 +53,7 @@ pub fn procedures() -> Vec<Procedure> {
         audit::procedures(),
         task_times::procedures(),
         data_key::procedures(),
+        restores::procedures(),
     ];
 
     all.into_iter().flatten().collect()

@@ -61,6 +61,9 @@ fn released_backups_restore_with_more_partitions() {
 
 fn check(mut database: Database, release: &Path) {
     database.start(6);
+    let is_restored = database.path("data/restore-id").exists();
+    assert_eq!(database.post("/api/v1/admin/promote", &json!({}))["was_awaited"], is_restored);
+
     check_tables(&database);
     check_decisions(&database);
     check_casework(&database);

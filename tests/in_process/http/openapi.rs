@@ -68,7 +68,7 @@ fn every_operation_is_fully_described() {
 
     assert_eq!(
         without_body,
-        ["accept-clock", "drain", "pause", "resume", "retry", "run", "snapshot", "test"].into()
+        ["accept-clock", "drain", "pause", "promote", "resume", "retry", "run", "snapshot", "test"].into()
     );
     assert!(server.get("/").body.contains("<td>POST</td><td>/api/v1/sql</td><td>Run SQL"));
 }

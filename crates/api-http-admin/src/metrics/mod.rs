@@ -1,5 +1,6 @@
 //! `GET /metrics`: node metrics in the Prometheus format, documented in docs/operations/monitoring.md.
 
+mod background;
 mod capacity;
 mod drift;
 mod exposition;
@@ -66,6 +67,7 @@ fn render(
     }
 
     streams(&mut out, &status.storage);
+    background::write(&mut out, status);
     imports::write(&mut out, &status.imports);
     exports(&mut out, &status.exports);
     webhooks::write(&mut out, webhooks);

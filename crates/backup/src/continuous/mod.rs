@@ -13,12 +13,12 @@ use crate::{
     PointInTime,
     archive::Archive,
     protocol::{FileState, Offer, Request},
-    source::{RateLimiter, Source},
+    source::Source,
     target::{self, Retries, Target},
 };
 use anyhow::{Context, Result, ensure};
 use copier::{Copier, Files, ProgressCallback};
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam::channel::{Receiver, RecvTimeoutError, bounded};
 use parking_lot::Mutex;
 use pruner::Pruner;
 use std::{
@@ -31,13 +31,11 @@ use tollgate_cluster::{
     log::Position,
 };
 use tollgate_config::{Config, StorageLocation};
-use tollgate_node::runtime::{
-    disk_tier::DiskTier,
-    replication::Replication,
-    status_board::{BackupStatus, StatusBoard},
-    thread::join,
+use tollgate_node::{
+    background::{RateLimiter, Work, WorkKind},
+    runtime::{disk_tier::DiskTier, replication::Replication, status_board::StatusBoard, thread::join},
 };
-use tollgate_sys::{clock, threads::lower_priority};
+use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
 
 /// Interval at which a follower checks whether it has become the leader.
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -51,8 +49,6 @@ const GRACE_PERIOD: Duration = Duration::from_secs(3600);
 /// Number of missed backup intervals after which another node is presumed to have stopped. It is also the
 /// maximum backoff for expensive operations, such as reading all manifests.
 const WAIT_INTERVALS_MAX: u32 = 10;
-/// Interval between warnings about a persistent failure.
-const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state that the copier and the pruner share during one leader epoch.
 #[derive(Default)]
@@ -74,7 +70,7 @@ pub struct BackupParts {
 
 /// A handle to the continuous backup thread.
 pub struct BackupThread {
-    stop: Sender<()>,
+    stop: Arc<StopSignal>,
     thread: JoinHandle<()>,
 }
 
@@ -95,15 +91,21 @@ impl BackupThread {
     /// Starts the thread, or returns `None` if continuous backup is not configured.
     pub fn start(parts: BackupParts) -> Result<Option<BackupThread>> {
         let Some(location) = parts.config.backup.to.clone() else { return Ok(None) };
-        let (stop, stopped) = bounded(0);
-        let mut worker = Worker { parts, location, stopped, warned_at: None, snapshots_due: clock::now() };
-        let thread = std::thread::Builder::new().name("backup".to_string()).spawn(move || worker.run());
-        Ok(Some(BackupThread { stop, thread: thread.context("cannot start the backup thread")? }))
+        let stop = Arc::<StopSignal>::default();
+        let work = parts.board.supervisor.register(WorkKind::Backup, "upload");
+        let mut worker =
+            Worker { parts, location, stop: stop.clone(), work: work.clone(), snapshots_due: clock::now() };
+
+        let thread = work.spawn_thread(stop.clone(), move || {
+            worker.run();
+            Ok(())
+        })?;
+        Ok(Some(BackupThread { stop, thread }))
     }
 
     /// Stops the thread, waiting until `deadline` for it to take a final backup.
     pub fn stop(self, deadline: Instant) {
-        drop(self.stop);
+        self.stop.stop();
         join(self.thread, deadline);
     }
 }
@@ -111,10 +113,9 @@ impl BackupThread {
 struct Worker {
     parts: BackupParts,
     location: StorageLocation,
-    /// A channel that disconnects when the node shuts down.
-    stopped: Receiver<()>,
-    /// The time of the last warning about the current failure.
-    warned_at: Option<Instant>,
+    /// Set when the node shuts down.
+    stop: Arc<StopSignal>,
+    work: Work,
     /// The time from which the rate limit allows more of the snapshots to be uploaded.
     snapshots_due: Instant,
 }
@@ -181,18 +182,18 @@ fn ensure_sole_writer(
 
 impl Worker {
     fn run(&mut self) {
-        let mut failures = 0;
+        let interval = self.parts.config.backup.interval();
         loop {
             let outcome = match self.parts.replication.leadership().leader_epoch {
                 Some(leader_epoch) => self.run_as_leader(leader_epoch),
                 None => Ok(()),
             };
-            failures = if outcome.is_ok() { 0 } else { WAIT_INTERVALS_MAX.min(failures + 1) };
-            let pause = LEADERSHIP_POLL_INTERVAL.max(self.parts.config.backup.interval() * failures);
-            if let Err(error) = outcome {
-                self.record_failure(&error);
-            }
-            if !wait(&self.stopped, clock::now() + pause) {
+            let pause = match outcome {
+                Ok(()) => LEADERSHIP_POLL_INTERVAL,
+                Err(error) => self.record_failure(&error).clamp(interval, interval * WAIT_INTERVALS_MAX),
+            };
+
+            if self.stop.wait_until(clock::now() + pause) {
                 return;
             }
         }
@@ -228,14 +229,18 @@ impl Worker {
         )?;
 
         let pruning = &Mutex::default();
+        let stop = self.stop.clone();
         let (end, ended) = bounded::<()>(0);
         std::thread::scope(|scope| {
             let is_leader = || replication.leadership().leader_epoch == Some(leader_epoch);
             let config = &config;
-            let status = &board.backup;
+            let board = &board;
+            let stop = &stop;
             let ended = &ended;
             let pruner = std::thread::Builder::new().name("backup-pruner".to_string());
-            pruner.spawn_scoped(scope, move || prune(archive, config, status, pruning, ended, &is_leader))?;
+            pruner.spawn_scoped(scope, move || {
+                prune(archive, config, board, pruning, stop, ended, &is_leader)
+            })?;
 
             // Dropping the sender at the end of this closure stops the pruner.
             let _end = end;
@@ -254,9 +259,9 @@ impl Worker {
                 if outcome.is_ok() {
                     self.pause(clock::now(), next);
                 } else {
-                    wait(&self.stopped, next);
+                    self.stop.wait_until(next);
                 }
-                is_last = !wait(&self.stopped, clock::now());
+                is_last = self.stop.is_stopped();
             }
 
             Ok(())
@@ -266,7 +271,7 @@ impl Worker {
     /// Sleeps until `until`. Returns `false` early if the node stops, or if a member awaits a backup and
     /// [`AWAITED_INTERVAL`] has passed since `started`.
     fn pause(&self, started: Instant, until: Instant) -> bool {
-        while wait(&self.stopped, until.min(clock::now() + AWAITED_INTERVAL)) {
+        while !self.stop.wait_until(until.min(clock::now() + AWAITED_INTERVAL)) {
             if started.elapsed() >= AWAITED_INTERVAL
                 && self.parts.replication.read(Consensus::is_backup_awaited)
             {
@@ -305,10 +310,11 @@ impl Worker {
         let (index, _) = self.parts.replication.read(Consensus::committed_and_last_index);
         let source = self.parts.open(&copier.request())?;
         let taken_us = source.offer.taken_us;
-        let mut limiter = RateLimiter::new(config.snapshot.bytes_per_second);
+        let mut limiter = RateLimiter::new(config.snapshot.bytes_per_second, &self.stop);
         let mut on_progress = |bytes| {
             status.lock().written_bytes += bytes;
-            limiter.spend(bytes);
+            // The final backup at shutdown continues without a limit.
+            let _ = limiter.spend(bytes);
             self.parts.is_leader(leader_epoch)
         };
         let outcome = copier.back_up(&source, &mut on_progress);
@@ -348,7 +354,7 @@ impl Worker {
         }
 
         self.upload(leader_epoch, next, |on_progress| copier.copy_snapshots(&source, on_progress).map(drop))?;
-        self.warned_at = None;
+        self.work.succeeded();
         Ok(())
     }
 
@@ -401,15 +407,14 @@ impl Worker {
         status.error = Some(text);
     }
 
-    fn record_failure(&mut self, error: &anyhow::Error) {
-        if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
-            tracing::warn!("backup failed and will be retried: {error:#}");
-            self.warned_at = Some(clock::now());
-        }
-
+    /// Returns the backoff for the failure.
+    fn record_failure(&self, error: &anyhow::Error) -> Duration {
         let mut status = self.parts.board.backup.lock();
         status.failures += 1;
         status.error = Some(format!("{error:#}"));
+        drop(status);
+
+        self.work.failed(error)
     }
 }
 
@@ -417,8 +422,9 @@ impl Worker {
 fn prune(
     archive: Archive<'_>,
     config: &Config,
-    status: &Mutex<BackupStatus>,
+    board: &StatusBoard,
     pruning: &Mutex<PruningState>,
+    stop: &StopSignal,
     ended: &Receiver<()>,
     is_leader: &dyn Fn() -> bool,
 ) {
@@ -428,28 +434,29 @@ fn prune(
     let mut pruner = Pruner::new(archive, GRACE_PERIOD.min(retention).as_micros() as i64);
     let mut pause = interval;
 
-    while wait(ended, clock::now() + pause) {
-        let caught_up_us = pruning.lock().caught_up_us;
-        if caught_up_us == 0 || !clock::is_trusted() {
-            continue;
-        }
-
-        let outcome = pruner.scan(&clock::wall_us).and_then(|lost_pieces| {
-            pruning.lock().lost_pieces = lost_pieces;
-            pruner.prune(caught_up_us, &|| is_leader() && wait(ended, clock::now()))
-        });
-        let error = outcome.err().map(|error| format!("{error:#}"));
-
-        pause = PRUNE_INTERVAL.min(retention).max(interval);
-        if let Some(error) = &error {
-            pause = pause.min(interval * WAIT_INTERVALS_MAX);
-            if status.lock().pruning_error.is_none() {
-                tracing::warn!("cannot prune old backups; will retry: {error}");
+    let work = board.supervisor.register(WorkKind::Backup, "pruning");
+    work.run_blocking(stop, || {
+        while wait(ended, clock::now() + pause) {
+            let caught_up_us = pruning.lock().caught_up_us;
+            if caught_up_us == 0 || !clock::is_trusted() {
+                continue;
             }
+
+            let outcome = work.attempt(|| {
+                let lost_pieces = pruner.scan(&clock::wall_us)?;
+                pruning.lock().lost_pieces = lost_pieces;
+                pruner.prune(caught_up_us, &|| is_leader() && wait(ended, clock::now()))
+            });
+
+            pause = PRUNE_INTERVAL.min(retention).max(interval);
+            if outcome.is_err() {
+                pause = pause.min(interval * WAIT_INTERVALS_MAX);
+            }
+            board.backup.lock().pruning_error = outcome.err().map(|error| format!("{error:#}"));
         }
 
-        status.lock().pruning_error = error;
-    }
+        Ok(())
+    });
 }
 
 impl Files for Source {

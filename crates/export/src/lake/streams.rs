@@ -8,7 +8,7 @@ use super::{
     progress::{Backlog, next_ranges},
     store::FileStore,
 };
-use crate::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
+use crate::{calls::Caller, stats::PartitionExportStats};
 use anyhow::{Result, ensure};
 use std::{
     collections::BTreeMap,
@@ -18,6 +18,7 @@ use std::{
 use tollgate_analysis::{Progress, journal::History};
 use tollgate_config::export::ExportConfig;
 use tollgate_engine::call::PartitionId;
+use tollgate_node::background::Backoff;
 use tollgate_node::{calls::stream_read::SliceRange, runtime::executors::READ_SNAPSHOT_TIMEOUT};
 use tollgate_procedures::{
     Abort,
@@ -78,10 +79,14 @@ impl StreamExport {
         let mut backoff = Backoff::default();
         while !stop.is_stopped() {
             let outcome = DiskError::catch(|| self.advance(&mut session, stop));
-            let wait_ms = match outcome.unwrap_or_else(|error| Err(error.into())) {
+            let wait = match outcome.unwrap_or_else(|error| Err(error.into())) {
                 Ok(has_written) => {
                     backoff.succeeded();
-                    if has_written { 0 } else { self.export.every_ms.min(POLL_INTERVAL_MS) }
+                    Duration::from_millis(if has_written {
+                        0
+                    } else {
+                        self.export.every_ms.min(POLL_INTERVAL_MS)
+                    })
                 }
                 Err(_) if stop.is_stopped() => return,
                 Err(error) => {
@@ -92,7 +97,7 @@ impl StreamExport {
                 }
             };
 
-            stop.wait_until(clock::now() + Duration::from_millis(wait_ms));
+            stop.wait_until(clock::now() + wait);
         }
     }
 

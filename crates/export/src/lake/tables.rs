@@ -3,13 +3,14 @@
 //! period. Changes between exports are not tracked.
 
 use super::{layout, progress::next_table_export, store::FileStore};
-use crate::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
+use crate::{calls::Caller, stats::PartitionExportStats};
 use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
 use tollgate_backup::object_storage::NewFile;
 use tollgate_config::export::ExportConfig;
 use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns};
+use tollgate_node::background::Backoff;
 use tollgate_node::runtime::executors::READ_SNAPSHOT_TIMEOUT;
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList};
 use tollgate_schema::{lake, value::Value};
@@ -61,7 +62,7 @@ impl TableExport {
                     for stats in &self.tables {
                         stats.record_error(&super::describe(&error));
                     }
-                    stop.wait_until(clock::now() + Duration::from_millis(backoff.failed()));
+                    stop.wait_until(clock::now() + backoff.failed());
                 }
             }
         }

@@ -21,6 +21,7 @@ use tollgate_casework::webhooks::{
 };
 use tollgate_engine::high_watermarks::HighWatermarks;
 use tollgate_node::{
+    background::{Supervisor, Work, WorkKind},
     calls::{
         CallError, forwarded,
         router::{AdmissionError, CallRouter},
@@ -40,6 +41,7 @@ pub struct WebhookService {
     router: Arc<CallRouter>,
     high_watermarks: Arc<HighWatermarks>,
     security: Arc<Security>,
+    supervisor: Arc<Supervisor>,
     changed: Notify,
     senders: Mutex<BTreeMap<String, RunningSender>>,
     statuses: Mutex<Vec<WebhookStatus>>,
@@ -91,11 +93,13 @@ impl WebhookService {
         router: Arc<CallRouter>,
         high_watermarks: Arc<HighWatermarks>,
         security: Arc<Security>,
+        supervisor: Arc<Supervisor>,
     ) -> Arc<WebhookService> {
         Arc::new(WebhookService {
             router,
             high_watermarks,
             security,
+            supervisor,
             changed: Notify::new(),
             senders: Mutex::default(),
             statuses: Mutex::default(),
@@ -104,16 +108,11 @@ impl WebhookService {
 
     /// Runs the senders whenever this node is the leader. Never returns.
     pub async fn run(self: Arc<Self>, replication: Replication) {
-        loop {
-            let leader_epoch = replication.wait_for(|now| now.is_serving).await.leader_epoch;
-            tokio::select! {
-                _ = replication.wait_for(|now| !now.is_serving || now.leader_epoch != leader_epoch) => {}
-                () = self.supervise() => {}
-            }
-        }
+        let register = || self.supervisor.register(WorkKind::Maintenance, "webhooks");
+        replication.while_serving(|| register().run(|work| self.maintain_senders(work))).await;
     }
 
-    async fn supervise(self: &Arc<Self>) {
+    async fn maintain_senders(self: &Arc<Self>, work: Work) {
         struct StopOnDrop<'a>(&'a WebhookService);
         impl Drop for StopOnDrop<'_> {
             fn drop(&mut self) {
@@ -127,9 +126,10 @@ impl WebhookService {
             let listed = self.list().await;
             let is_idle = listed.as_ref().is_ok_and(Vec::is_empty);
             match listed.map(|all| self.reconcile(all)) {
-                Ok(Err(error)) => tracing::error!(%error, "cannot start the webhook thread"),
-                Err(error) if !error.is_temporary() => tracing::error!(%error, "cannot list the webhooks"),
-                _ => {}
+                Ok(Ok(())) => work.succeeded(),
+                Ok(Err(error)) => _ = work.failed(format_args!("cannot start the thread: {error}")),
+                Err(error) if error.is_temporary() => {}
+                Err(error) => _ = work.failed(error),
             }
 
             tokio::select! {
@@ -153,11 +153,17 @@ impl WebhookService {
                 None => SenderThread::start()?,
             };
             let control = Arc::<Control>::default();
-            let task = thread.runtime.spawn(Sender::new(self.clone(), name.clone(), control.clone()).run());
+            let task = thread.runtime.spawn(self.clone().send(name.clone(), control.clone()));
             senders.insert(name, RunningSender { task, control, thread });
         }
 
         Ok(())
+    }
+
+    /// Runs the sender of one webhook until the task is aborted.
+    async fn send(self: Arc<Self>, name: String, control: Arc<Control>) {
+        let work = self.supervisor.register(WorkKind::Webhook, &name);
+        work.run(|work| Sender::new(self.clone(), name.clone(), control.clone(), work).run()).await;
     }
 
     async fn call<C: SystemCall>(&self, call: C) -> Result<C::Answer, CallError> {

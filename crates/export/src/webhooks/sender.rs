@@ -8,7 +8,7 @@ use tollgate_casework::webhooks::{
     payload::EventType,
     queue::{Attempt, AttemptError, Batch, Outgoing, WebhookFetch, WebhookRecord},
 };
-use tollgate_node::calls::CallError;
+use tollgate_node::{background::Work, calls::CallError};
 use tollgate_sys::{clock, http_client::PostClient};
 
 /// The range of the number of concurrent requests.
@@ -79,23 +79,26 @@ pub(super) struct Sender {
     pace: Pace,
     /// The client and its URL.
     client: Option<(String, PostClient)>,
-    /// The error that was logged last, so that an outage is logged once.
-    logged_error: Option<String>,
+    work: Work,
 }
 
 impl Sender {
-    pub(super) fn new(service: Arc<WebhookService>, name: String, control: Arc<Control>) -> Sender {
-        Sender { service, name, control, pace: Pace::default(), client: None, logged_error: None }
+    pub(super) fn new(
+        service: Arc<WebhookService>,
+        name: String,
+        control: Arc<Control>,
+        work: Work,
+    ) -> Sender {
+        Sender { service, name, control, pace: Pace::default(), client: None, work }
     }
 
     /// Sends messages until the task is aborted.
     pub(super) async fn run(mut self) {
         loop {
-            if let Err(error) = self.step().await {
-                if !error.is_temporary() {
-                    tracing::error!(webhook = self.name, %error, "cannot read or update the webhook");
-                }
-                sleep(Duration::from_secs(1)).await;
+            match self.step().await {
+                Ok(()) => {}
+                Err(error) if error.is_temporary() => sleep(Duration::from_secs(1)).await,
+                Err(error) => sleep(self.work.failed(error)).await,
             }
             sleep(BATCH_INTERVAL).await;
         }
@@ -133,6 +136,11 @@ impl Sender {
             return Ok(());
         }
 
+        // No attempt remains that could end a failure.
+        if batch.next_retry_us.is_none() || batch.webhook.disabled_reason.is_some() {
+            self.work.succeeded();
+        }
+
         let until_due = |due_us: i64| Duration::from_micros((due_us - clock::wall_us()).max(0) as u64);
         let wants = |event| batch.has_capacity && batch.webhook.events.contains(&event);
         tokio::select! {
@@ -150,12 +158,9 @@ impl Sender {
         let attempts = self.send_all(Arc::new(webhook.clone()), messages).await;
         let errors: Vec<_> = attempts.iter().map(|attempt| attempt.error.as_ref()).collect();
         let pause = self.pace.after(&errors);
-        if let Some(error) = errors.iter().flatten().next().map(|error| &error.message) {
-            if self.logged_error.replace(error.clone()).as_ref() != Some(error) {
-                tracing::warn!(webhook = self.name, error, "a webhook delivery failed");
-            }
-        } else {
-            self.logged_error = None;
+        match errors.iter().flatten().next() {
+            Some(error) => _ = self.work.failed(&error.message),
+            None => self.work.succeeded(),
         }
 
         let record = WebhookRecord { webhook, attempts };

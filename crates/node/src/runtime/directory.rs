@@ -84,6 +84,17 @@ pub const RESTORED: &str = "restored";
 pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a backup and does not serve in a cluster until you run \
      `tollgate cluster init`. Run it on exactly one node, and start the others with empty data directories";
 
+/// Contains a random ID of the restore that created the directory. A restored directory without it is from a
+/// release that had no [promotion](crate::background::promotion), and may already be in production.
+pub const RESTORE_ID: &str = "restore-id";
+
+/// Returns the content of [`RESTORE_ID`], if the file exists.
+pub(crate) fn restore_id(directory: &Path) -> Result<Option<i64>> {
+    let path = directory.join(RESTORE_ID);
+    let read = || anyhow::Ok(Some(fs::read_to_string(&path)?.parse()?));
+    if path.try_exists()? { read().with_context(|| path.display().to_string()) } else { Ok(None) }
+}
+
 /// Returns whether this is a restored cluster node on which `tollgate cluster init` has not been run.
 pub(crate) fn awaits_init(config: &Config) -> bool {
     let has = |name| config.data_dir.join(name).exists();

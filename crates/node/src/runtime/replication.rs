@@ -237,6 +237,19 @@ impl Replication {
         *self.0.leadership.subscribe().wait_for(condition).await.expect("self owns the sender")
     }
 
+    /// Starts `work` whenever this node begins to serve as the leader, and drops it when that ends. Never
+    /// returns.
+    pub async fn while_serving<F: Future<Output = ()>>(&self, mut work: impl FnMut() -> F) {
+        loop {
+            let leader_epoch = self.wait_for(|now| now.is_serving).await.leader_epoch;
+            let run = work();
+            tokio::select! {
+                _ = self.wait_for(|now| !now.is_serving || now.leader_epoch != leader_epoch) => {}
+                _ = async { tokio::join!(run, std::future::pending::<()>()) } => {}
+            }
+        }
+    }
+
     /// Confirms with a quorum that this node is still the leader. A node that was paused may have been
     /// deposed without knowing it, and its data may be stale.
     pub(crate) async fn still_leads(&self) -> bool {

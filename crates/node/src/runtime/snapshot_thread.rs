@@ -25,12 +25,12 @@ use super::{
     status_board::StatusBoard,
     thread::{join, spawn},
 };
+use crate::background::{RateLimiter, Work, WorkKind};
 use anyhow::{Context, Result, anyhow};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use serde::Serialize;
 use std::{
     collections::BTreeSet,
-    io,
     path::{Path, PathBuf},
     sync::Arc,
     thread::JoinHandle,
@@ -38,7 +38,7 @@ use std::{
 };
 use tokio::sync::oneshot;
 use tollgate_cluster::{consensus::Consensus, log::SegmentPreallocator, snapshot};
-use tollgate_config::{Config, Durability, SnapshotConfig};
+use tollgate_config::{Config, Durability};
 use tollgate_disk::DataFile;
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::PositionedSnapshot};
 use tollgate_schema::catalog::TableId;
@@ -149,6 +149,7 @@ struct Snapshots {
     unsaved_repairs: BTreeSet<PartitionId>,
     /// The earliest time of the next automatic snapshot, if the last one failed.
     retry_at: Option<Instant>,
+    work: Work,
 }
 
 /// Interval between checks of WAL growth.
@@ -188,7 +189,8 @@ impl SnapshotThread {
         // The schema change at startup needs the cache capacity, and can precede the first measurement.
         *source.board.disk_tier.lock() = tier.stats();
 
-        let (compactor, compaction_thread) = compactor::start(tier.clone(), &source.config.data_dir)?;
+        let (compactor, compaction_thread) =
+            compactor::start(tier.clone(), &source.config.data_dir, &source.board.supervisor)?;
         let scrub_thread = scrub::start(&source, files.directory.clone(), sender.clone(), stop.clone())?;
         source.backpressure.snapshot_thread.get_or_init(|| sender.clone());
 
@@ -226,6 +228,7 @@ impl Snapshots {
         compactor: Sender<compactor::Request>,
     ) -> Snapshots {
         Snapshots {
+            work: source.board.supervisor.register(WorkKind::Storage, "snapshots"),
             source,
             stop,
             files,
@@ -245,6 +248,7 @@ impl Snapshots {
     fn run(&mut self, requests: &Receiver<Request>) {
         let mut spare = None;
         let mut next_purge = clock::now();
+        let purges = self.source.board.supervisor.register(WorkKind::Storage, "purge");
         let mut purge_failures = 0;
         self.measure_snapshot_files();
         self.balance_memory();
@@ -286,11 +290,12 @@ impl Snapshots {
                     self.retain_log_for_backup();
                     if clock::now() >= next_purge {
                         if let Err(error) = self.purge() {
-                            tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");
+                            purges.failed(error);
                             next_purge = clock::now() + PURGE_RETRY * (1 << purge_failures.min(6));
                             purge_failures += 1;
                         } else if self.seal.is_none() {
                             // Reset the backoff only once the whole purge has succeeded.
+                            purges.succeeded();
                             purge_failures = 0;
                         }
                     }
@@ -375,6 +380,7 @@ impl Snapshots {
         stats.running = false;
         match &outcome {
             Ok(bytes) => {
+                self.work.succeeded();
                 stats.taken += 1;
                 stats.last_bytes = *bytes;
                 stats.last_ms = started.elapsed().as_millis() as u64;
@@ -386,7 +392,7 @@ impl Snapshots {
             }
             Err(error) => {
                 stats.failed += 1;
-                tracing::error!("the snapshot failed: {error:#}");
+                self.work.failed(error);
             }
         }
 
@@ -442,7 +448,7 @@ impl Snapshots {
         let members =
             self.source.replication.read(|consensus| consensus.members_at(view.position.index).clone());
 
-        let mut limiter = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+        let mut limiter = RateLimiter::new(self.source.config.snapshot.bytes_per_second, &self.stop);
         let source = &self.source;
         let is_urgent = self.memory.is_urgent();
         let partition = view.partition;
@@ -495,36 +501,6 @@ fn at_low_priority<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T
         });
         thread?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
-}
-
-/// A limit on the write rate, which keeps the log's sync latency low.
-struct RateLimiter<'a> {
-    bytes_per_second: u64,
-    stop: &'a StopSignal,
-    started: Instant,
-    spent: u64,
-    /// The time at which any wait ends, even if that exceeds the rate.
-    deadline: Option<Instant>,
-}
-
-impl<'a> RateLimiter<'a> {
-    fn new(config: &SnapshotConfig, stop: &'a StopSignal) -> RateLimiter<'a> {
-        let bytes_per_second = config.bytes_per_second;
-        RateLimiter { bytes_per_second, stop, started: clock::now(), spent: 0, deadline: None }
-    }
-
-    /// Waits until the rate limit allows `bytes` more bytes. Fails if the node is shutting down.
-    fn spend(&mut self, bytes: u64) -> io::Result<()> {
-        self.spent += bytes;
-        // A rate of 0 means unlimited. The wait still checks for shutdown.
-        let due_us = (self.spent * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
-        let due = self.started + Duration::from_micros(due_us);
-        if self.stop.wait_until(self.deadline.map_or(due, |deadline| deadline.min(due))) {
-            return Err(io::Error::other("the node is shutting down"));
-        }
-
-        Ok(())
-    }
 }
 
 /// A handle for requesting snapshots.

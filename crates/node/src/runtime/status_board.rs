@@ -1,5 +1,6 @@
 //! Metrics published by the node's threads. Readers never need the lock of the scheduler or a partition.
 
+use crate::background::Supervisor;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -16,6 +17,7 @@ use tollgate_sys::throttle::Throttle;
 pub struct StatusBoard {
     counters: Mutex<Counters>,
     partitions: Mutex<BTreeMap<u16, PartitionMetrics>>,
+    pub supervisor: Arc<Supervisor>,
     pub log: Mutex<LogMetrics>,
     pub snapshots: Mutex<SnapshotMetrics>,
     pub backup: Mutex<BackupStatus>,

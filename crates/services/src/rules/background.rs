@@ -10,7 +10,10 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 use tollgate_engine::failure::FailureKind;
-use tollgate_node::calls::{CallError, models, system};
+use tollgate_node::{
+    background::{Work, WorkKind},
+    calls::{CallError, models, system},
+};
 use tollgate_rules::{
     Policy, PolicyName,
     runtime::{
@@ -26,26 +29,26 @@ const TIMER_TICK: Duration = Duration::from_millis(4);
 const GUARD_TICK: Duration = Duration::from_millis(100);
 const SCHEDULE_TICK: Duration = Duration::from_millis(500);
 const MODEL_EXPIRY_TICK: Duration = Duration::from_secs(600);
-/// Delay before retrying a failed scheduled run. It is long because each run scans all rows.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Runs the background tasks whenever this node is the leader. Never returns.
 pub async fn run(service: Arc<RulesService>) {
-    loop {
-        let leader_epoch = service.replication.wait_for(|now| now.is_serving).await.leader_epoch;
-        tokio::select! {
-            _ = service.replication.wait_for(|now| !now.is_serving || now.leader_epoch != leader_epoch) => {}
-            () = fire_timers(&service) => {}
-            () = watch_guards(&service) => {}
-            () = run_schedules(&service) => {}
-            () = super::pending::run(&service) => {}
-            () = super::indexing::run(&service) => {}
-            () = super::drift::run(&service) => {}
-            () = expire_models(&service) => {}
-        }
+    service.replication.while_serving(|| run_as_leader(&service)).await;
+}
 
-        service.board.deployments.lock().clear();
-    }
+async fn run_as_leader(service: &Arc<RulesService>) {
+    // The entries of an earlier leader epoch are outdated.
+    service.board.deployments.lock().clear();
+
+    let register = |name| service.board.supervisor.register(WorkKind::Maintenance, name);
+    tokio::join!(
+        register("timers").run(|work| fire_timers(service, work)),
+        register("guards").run(|work| watch_guards(service, work)),
+        register("schedules").run(|_| run_schedules(service)),
+        register("deployments").run(|work| super::pending::run(service, work)),
+        register("decision index").run(|work| super::indexing::run(service, work)),
+        register("drift").run(|work| super::drift::run(service, work)),
+        register("models").run(|work| expire_models(service, work)),
+    );
 }
 
 /// Waits until at least one policy matches, and returns all that do. It wakes only on schema changes, so a
@@ -64,7 +67,7 @@ async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -
     }
 }
 
-async fn fire_timers(service: &RulesService) {
+async fn fire_timers(service: &RulesService, work: Work) {
     // Always check once, because a previous leader may have left timers whose rules no longer exist.
     let mut next = vec![PackTime { pack: String::new(), at_us: 0 }];
     let mut seen = Vec::<(u64, Arc<Policy>)>::new();
@@ -99,14 +102,17 @@ async fn fire_timers(service: &RulesService) {
                 }
                 Err(error) => {
                     if !error.is_temporary() {
-                        tracing::error!(%error, "cannot fire timers");
+                        work.failed(error);
                     }
+
+                    // Each attempt narrows down the timer that fails, so they must not slow down.
                     sleep(SCHEDULE_TICK).await;
                     continue;
                 }
             }
         }
 
+        work.succeeded();
         for pack in packs {
             clocks.release(&registry, pack, limits.of(pack), PackTime::earliest(&next, pack));
         }
@@ -161,18 +167,20 @@ async fn fire_due_timers(
     }
 }
 
-async fn expire_models(service: &RulesService) {
+async fn expire_models(service: &RulesService, work: Work) {
     loop {
         sleep(MODEL_EXPIRY_TICK).await;
-        if clock::is_trusted()
+        while clock::is_trusted()
             && let Err(error) = models::remove_expired(&service.router, clock::wall_us()).await
+            && !service.router.is_refusing()
         {
-            tracing::warn!(%error, "cannot remove unused model files; will retry");
+            sleep(work.failed(error)).await;
         }
+        work.succeeded();
     }
 }
 
-async fn watch_guards(service: &RulesService) {
+async fn watch_guards(service: &RulesService, work: Work) {
     let mut monitors: FxHashMap<String, GuardMonitor> = FxHashMap::default();
     loop {
         for policy in wait_for_policies(service, |policy| policy.logic.is_guarded(clock::wall_us())).await {
@@ -184,7 +192,7 @@ async fn watch_guards(service: &RulesService) {
             if let Some(breach) = monitor.check(clock::wall_us()) {
                 tracing::warn!(pack = policy.id.pack, "guard is demoting a rule: {}", breach.reason);
                 if let Err(error) = deployment::demote(service, &policy, breach).await {
-                    tracing::warn!(%error, "cannot demote the rule; will retry");
+                    work.interrupted(format_args!("cannot demote the rule: {error}"));
                     sleep(SCHEDULE_TICK).await;
                 }
             }
@@ -198,9 +206,19 @@ async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
     let mut due_since = FxHashMap::<String, i64>::default();
     let mut retry_at = FxHashMap::<String, Instant>::default();
+    let mut works = FxHashMap::<String, Work>::default();
+    let is_scheduled = |policy: &Policy| policy.trigger.schedule.is_some();
     loop {
         retry_at.retain(|_, time| clock::now() < *time);
-        for policy in wait_for_policies(service, |policy| policy.trigger.schedule.is_some()).await {
+        works.retain(|name, _| {
+            let registry = service.router.registry();
+            registry.policies().iter().any(|policy| policy.id.full_name == *name && is_scheduled(policy))
+        });
+
+        for policy in wait_for_policies(service, is_scheduled).await {
+            let register = || service.board.supervisor.register(WorkKind::Schedule, &policy.id.full_name);
+            let work = works.entry(policy.id.full_name.clone()).or_insert_with(register);
+
             let schedule = policy.trigger.schedule.as_ref().expect("the policies were filtered by schedule");
             let period_us = schedule.period_us(clock::wall_us());
 
@@ -223,16 +241,13 @@ async fn run_schedules(service: &Arc<RulesService>) {
 
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => {
+                    work.succeeded();
                     done.insert(policy.id.full_name.clone(), run);
                 }
                 // A deployment interrupted the run, which resumes at the next tick.
                 Err(_) if !Arc::ptr_eq(&registry, &service.router.registry()) => {}
                 Err(error) => {
-                    tracing::warn!(
-                        policy = policy.id.full_name,
-                        "scheduled run failed and will be retried: {error}"
-                    );
-                    retry_at.insert(policy.id.full_name.clone(), clock::now() + RETRY_DELAY);
+                    retry_at.insert(policy.id.full_name.clone(), clock::now() + work.failed(error));
                 }
             }
         }

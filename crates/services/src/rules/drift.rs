@@ -13,6 +13,7 @@ use tollgate_analysis::{
 };
 use tollgate_casework::{explanation::can_explain, search::sample::HourlyCounts};
 use tollgate_node::{
+    background::Work,
     calls::{
         CallError,
         request::{Lane, SlotError, run_blocking},
@@ -67,7 +68,7 @@ pub fn latest(service: &RulesService) -> Vec<Arc<DriftReport>> {
 }
 
 /// Keeps the reports up to date. Never returns.
-pub(super) async fn run(service: &RulesService) {
+pub(super) async fn run(service: &RulesService, work: Work) {
     service.drift.0.lock().clear();
     sleep(START_DELAY).await;
 
@@ -78,14 +79,19 @@ pub(super) async fn run(service: &RulesService) {
             policies.get(&report.pack, &report.policy).is_some_and(|policy| policy.stores_decisions())
         });
 
+        let mut has_failed = false;
         for policy in policies.iter().filter(|policy| policy.stores_decisions()) {
             let as_of_us = service.drift.0.lock().get(&policy.id.full_name).map(|report| report.as_of_us);
             if as_of_us.is_none_or(|as_of_us| clock::wall_us() - as_of_us >= REPORT_AGE_MAX_US)
                 && let Err(error) = refresh(service, policy).await
                 && !matches!(&error, DriftError::Call(error) if error.is_temporary())
             {
-                tracing::warn!(policy = policy.id.full_name, %error, "cannot measure drift; will retry");
+                work.failed(format_args!("{}: {error}", policy.id.full_name));
+                has_failed = true;
             }
+        }
+        if !has_failed {
+            work.succeeded();
         }
 
         // A deployment can add a policy.

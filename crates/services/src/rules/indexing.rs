@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_casework::search::indexer::{CountStep, IndexStep, STEP_WORK};
 use tollgate_node::{
+    background::Work,
     calls::{CallError, system::SystemCalls},
     runtime::mailbox::RunOn,
 };
@@ -29,7 +30,7 @@ const REVISION_WEIGHT: u64 = 8;
 const STEPS_MAX: u64 = 16;
 
 /// Keeps the index up to date. Never returns.
-pub(super) async fn run(service: &RulesService) {
+pub(super) async fn run(service: &RulesService, work: Work) {
     let all = Vec::from_iter(0..service.router.ring().partitions());
     let mut registry = service.router.registry();
     let mut behind = Vec::new();
@@ -70,7 +71,10 @@ pub(super) async fn run(service: &RulesService) {
         }
 
         match round(service, &behind, steps.min(STEPS_MAX), IndexStep { work: STEP_WORK }).await {
-            Ok(rest) => behind = rest,
+            Ok(rest) => {
+                work.succeeded();
+                behind = rest;
+            }
             Err(error) => {
                 // Expiry waits for the watermark, and may be the only way to free space for a step.
                 let count = || round(service, &all, 1, CountStep { work: STEP_WORK });
@@ -79,8 +83,7 @@ pub(super) async fn run(service: &RulesService) {
                 if error.is_temporary() || service.router.is_refusing() {
                     sleep(RETRY_DELAY).await;
                 } else {
-                    tracing::warn!(%error, "cannot index decisions; will retry");
-                    sleep(DELAY_MAX).await;
+                    sleep(work.failed(error)).await;
                 }
             }
         }

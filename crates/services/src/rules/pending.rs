@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::time::{sleep, timeout};
-use tollgate_node::calls::schema_change::{Backfill, SchemaRejection};
+use tollgate_node::{
+    background::Work,
+    calls::schema_change::{Backfill, SchemaRejection},
+};
 use tollgate_registry::{
     Registry,
     schema_change::{
@@ -134,7 +137,7 @@ pub(super) async fn wait(
 }
 
 /// Runs the builds and activations. Never returns.
-pub(super) async fn run(service: &RulesService) {
+pub(super) async fn run(service: &RulesService, work: Work) {
     let mut was_busy = false;
     let mut attempts = Attempts::new();
     let mut shortage_since = None;
@@ -150,12 +153,15 @@ pub(super) async fn run(service: &RulesService) {
         };
 
         match outcome {
-            Ok(()) if was_busy => {}
-            Ok(()) => next_change.await,
+            Ok(()) => {
+                work.succeeded();
+                if !was_busy {
+                    next_change.await;
+                }
+            }
             Err(SchemaRejection::Call(error)) if error.is_temporary() => sleep(TICK).await,
             Err(error) => {
-                tracing::warn!("cannot build entity copies or activate their rules; will retry: {error}");
-                let _ = timeout(RETRY_DELAY, next_change).await;
+                let _ = timeout(work.failed(error), next_change).await;
             }
         }
     }

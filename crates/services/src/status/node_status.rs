@@ -19,6 +19,7 @@ use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
 use tollgate_node::{
+    background::{WorkStatus, promotion},
     calls::{latency::Latency, router::CallRouter},
     peers::{cluster::Cluster, report::ClusterReport},
     ports::port::{Port, Ports, Reason},
@@ -96,6 +97,8 @@ pub struct NodeStatus {
     pub capacity: CapacityStatus,
     /// The deployments that wait for indexes or entity copies. Empty on followers.
     pub deployments: Vec<DeploymentProgress>,
+    /// The background work that this node runs in its current role.
+    pub background: Vec<WorkStatus>,
     /// One entry per import. Empty on followers.
     pub imports: Vec<ImportStatus>,
     /// One entry per export, stream and partition. Empty on followers.
@@ -195,7 +198,10 @@ pub struct MachineStatus {
 impl NodeStatus {
     pub fn gather(source: &StatusSource) -> NodeStatus {
         let disk_tier = *source.board.disk_tier.lock();
-        let deployments = source.board.deployments.lock().clone();
+        let leadership = source.replication.leadership();
+        let deployments =
+            if leadership.is_serving { source.board.deployments.lock().clone() } else { Vec::new() };
+
         NodeStatus {
             timestamp_us: clock::wall_us(),
             deployments,
@@ -212,8 +218,9 @@ impl NodeStatus {
             storage: StorageStatus::gather(&source.board, &source.router),
             disk_tier,
             capacity: CapacityStatus::gather(&source.process, &disk_tier),
+            background: source.board.supervisor.status(leadership.leader_epoch.is_some()),
             imports: source.imports.status(),
-            exports: match source.replication.leadership().leader_epoch {
+            exports: match leadership.leader_epoch {
                 Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),
             },
@@ -235,7 +242,11 @@ impl StatusSource {
     pub fn backup(&self) -> Option<BackupStatus> {
         let is_active =
             self.config.backup.to.is_some() && self.replication.leadership().leader_epoch.is_some();
-        is_active.then(|| self.board.backup.lock().clone())
+        let mut status = is_active.then(|| self.board.backup.lock().clone())?;
+        if self.board.supervisor.awaits_promotion() {
+            status.error = Some(promotion::AWAITED.to_string());
+        }
+        Some(status)
     }
 }
 

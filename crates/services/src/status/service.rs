@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Instant};
 use tollgate_cluster::consensus::Outage;
 use tollgate_node::{
+    background::WorkStatus,
     calls::router::CallRouter,
     peers::cluster::Cluster,
     runtime::{
@@ -51,6 +52,10 @@ pub struct ServiceStatus {
     pub long_calls: Vec<LongCall>,
     pub clock: ClockStatus,
     pub scrub: ScrubStatus,
+    /// Whether the database is a restored copy that sends nothing to the outside yet.
+    pub awaits_promotion: bool,
+    /// The background work that is failing or has stopped, without its errors.
+    pub failing_work: Vec<WorkStatus>,
     /// The errors in deployed packs. They do not affect `state`, because every node has the same ones.
     pub pack_errors: Vec<PackFault>,
 }
@@ -66,8 +71,8 @@ pub enum ServiceState {
     Ok,
     /// An operator has paused writes.
     Paused,
-    /// The node has a fault: for example, it rejects writes, cannot interrupt a call, or is disconnected or
-    /// lagging.
+    /// The node has a fault: for example, it rejects writes, cannot interrupt a call, is disconnected or
+    /// lagging, has failing background work, or awaits promotion.
     Degraded,
     Stopping,
 }
@@ -101,6 +106,10 @@ impl ServiceStatus {
         let clock = monitor.clock.status();
         let scrub = monitor.board.scrub.lock().status.clone();
 
+        let awaits_promotion = monitor.board.supervisor.awaits_promotion();
+        let failing = monitor.board.supervisor.status(is_leader).into_iter().filter(WorkStatus::has_failed);
+        let failing_work = Vec::from_iter(failing.map(|work| WorkStatus { error: None, ..work }));
+
         let state = if monitor.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) {
             ServiceState::Stopping
         } else if !is_ready && uptime_s < STARTING_MAX_S && progress_problem.is_none() {
@@ -115,7 +124,10 @@ impl ServiceStatus {
         {
             ServiceState::Degraded
         } else if is_paused {
+            // A pause explains the work that fails because of it.
             ServiceState::Paused
+        } else if awaits_promotion || !failing_work.is_empty() {
+            ServiceState::Degraded
         } else {
             ServiceState::Ok
         };
@@ -149,6 +161,8 @@ impl ServiceStatus {
             long_calls,
             clock,
             scrub,
+            awaits_promotion,
+            failing_work,
             pack_errors: monitor.router.registry().pack_faults().to_vec(),
         }
     }

@@ -1,7 +1,10 @@
 //! The compaction thread, which merges and purges data files while the snapshot thread keeps flushing.
 
 use super::DiskTier;
-use crate::runtime::thread::spawn;
+use crate::{
+    background::{Supervisor, Work, WorkKind},
+    runtime::thread::spawn,
+};
 use anyhow::Result;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use std::{
@@ -70,11 +73,13 @@ pub(in crate::runtime) enum Request {
 pub(in crate::runtime) fn start(
     tier: Arc<DiskTier>,
     data_dir: &Path,
+    supervisor: &Supervisor,
 ) -> Result<(Sender<Request>, JoinHandle<()>)> {
     let (sender, requests) = unbounded();
     let schedule = PurgeSchedule::load(data_dir);
+    let work = supervisor.register(WorkKind::Storage, "compaction");
     let thread = spawn("compaction", move || {
-        Compactor { tier: &tier, failed: BTreeMap::new(), balanced_at: clock::now() }
+        Compactor { tier: &tier, work, failed: BTreeMap::new(), balanced_at: clock::now() }
             .run(&requests, schedule);
         Ok(())
     })?;
@@ -83,6 +88,7 @@ pub(in crate::runtime) fn start(
 
 struct Compactor<'a> {
     tier: &'a DiskTier,
+    work: Work,
     failed: BTreeMap<(PartitionId, TreeId), Instant>,
     /// The time at which the memory of Bloom filters was last redistributed.
     balanced_at: Instant,
@@ -105,7 +111,7 @@ impl Compactor<'_> {
             if !self.tier.trees().is_empty()
                 && let Err(error) = schedule.run_if_due(clock::wall_us(), || self.purge(Purge::Expired))
             {
-                tracing::warn!("cannot purge expired rows from the data files: {error}");
+                self.work.interrupted(format_args!("cannot purge expired rows from the data files: {error}"));
             }
 
             is_busy = self.compact();
@@ -130,10 +136,7 @@ impl Compactor<'_> {
                 Ok(has_changed) => has_compacted |= has_changed,
                 Err(_) if self.tier.is_stopping.load(Relaxed) => return false,
                 Err(error) => {
-                    tracing::error!(
-                        partition,
-                        "compaction of the disk tier failed and will be retried: {error}"
-                    );
+                    self.work.interrupted(format_args!("partition {partition}: {error}"));
                     self.failed.insert((partition, id), clock::now());
                 }
             }

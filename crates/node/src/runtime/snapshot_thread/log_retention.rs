@@ -49,9 +49,13 @@ impl Snapshots {
     /// Retains the entries that the backup lacks, unless it is stalled and they endanger the node.
     pub(super) fn retain_log_for_backup(&mut self) {
         let source = &self.source;
-        if source.config.backup.to.is_none() {
-            // Members that are already configured for a backup must not wait for this leader.
-            if source.config.cluster.is_enabled() && source.replication.leadership().is_serving {
+
+        // The first backup of a restored copy starts from its snapshots, so it needs none of the earlier log.
+        let awaits_promotion = source.board.supervisor.awaits_promotion();
+        if source.config.backup.to.is_none() || awaits_promotion {
+            // Members that are configured for a backup must not wait for this leader.
+            let may_be_awaited = source.config.cluster.is_enabled() || awaits_promotion;
+            if may_be_awaited && source.replication.leadership().is_serving {
                 source.replication.change(|consensus| consensus.record_backup(consensus.delivered_index()));
             }
             return;

@@ -6,7 +6,8 @@
 //! Filling a spare slows down WAL syncs, so under load it is paced to the WAL's growth. An idle node fills at
 //! full speed, and builds a full set of spares if it has had significant writes.
 
-use super::{RateLimiter, Snapshots};
+use super::Snapshots;
+use crate::background::RateLimiter;
 use anyhow::Result;
 use std::time::{Duration, Instant};
 use tollgate_cluster::log::NewSpare;
@@ -50,7 +51,7 @@ impl Snapshots {
         let has_written_much = before_bytes > preallocator.segment_bytes() / 2;
 
         // At a low rate, the wait for a single step would keep a flush or a snapshot from starting.
-        let mut limiter = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+        let mut limiter = RateLimiter::new(self.source.config.snapshot.bytes_per_second, &self.stop);
         limiter.deadline = Some(until);
 
         // Growth from before this spare was started does not count toward its fill rate.
@@ -70,7 +71,8 @@ impl Snapshots {
             }
 
             // While writes wait for a flush, this thread and the disk are needed for that flush.
-            let is_due = is_idle || limiter.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
+            let is_due =
+                is_idle || limiter.spent_bytes() < FILL_RATE_FACTOR * (appended_bytes - counted_from);
             if !is_due || self.source.backpressure.is_active() || clock::now() >= until {
                 return Ok(spare);
             }

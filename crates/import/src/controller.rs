@@ -8,7 +8,6 @@ use crate::{
     source::{Source, Topic},
 };
 use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,7 +17,7 @@ use std::{
 };
 use tokio::runtime::Runtime;
 use tollgate_config::import::Position;
-use tollgate_node::calls::system;
+use tollgate_node::{background::Work, calls::system};
 use tollgate_procedures::builtin::imports::{ImportClockSet, ImportUpdate, PartitionOffset, StoredImport};
 use tollgate_rules::runtime::backlog;
 use tollgate_services::status::imports::{ImportPartitionStatus, ImportState};
@@ -29,9 +28,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The distance by which the stored clock may trail the import. Events expire up to this much later.
 const CLOCK_STEP_US: u64 = 10_000_000;
 
-pub(crate) struct Supervisor {
+pub(crate) struct Controller {
     import: Arc<Import>,
     stop: Arc<StopSignal>,
+    work: Work,
+    /// The reports of offsets to the consumer group.
+    reports: Work,
     reader: Option<ReaderThread>,
     /// The size of the next reader's first batches.
     batch_records_max: usize,
@@ -54,15 +56,24 @@ struct ReaderThread {
     records_before: u64,
 }
 
-impl Supervisor {
-    pub(crate) fn new(import: Arc<Import>, stop: Arc<StopSignal>) -> Supervisor {
+impl Drop for Controller {
+    /// Stops the reader that a panic has left running.
+    fn drop(&mut self) {
+        let _ = self.stop_reader();
+    }
+}
+
+impl Controller {
+    pub(crate) fn new(import: Arc<Import>, stop: Arc<StopSignal>, work: Work, reports: Work) -> Controller {
         import.status.lock().state = ImportState::Starting;
         import.progress.clock_us.store(UNKNOWN_US, Relaxed);
 
-        Supervisor {
+        Controller {
             start: import.config.start,
             import,
             stop,
+            work,
+            reports,
             reader: None,
             batch_records_max: BATCH_RECORDS_MAX,
             fatal: None,
@@ -72,22 +83,16 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the stop signal. A panic does not affect the rest of the node.
-    pub(crate) fn run(mut self) {
-        while !self.stop.is_stopped() {
-            let outcome = catch_unwind(AssertUnwindSafe(|| self.supervise()));
-            let _ = self.stop_reader();
+    /// Runs until the stop signal. It can be called again after an error or a panic.
+    pub(crate) fn run(&mut self) -> Result<(), ImportError> {
+        let _ = self.stop_reader();
 
-            if let Err(error) = outcome.unwrap_or(Err(ImportError::Panicked)) {
-                self.set_state(ImportState::Waiting, Some(error.to_string()));
-                self.stop.wait_until(clock::now() + INTERVAL);
-            }
-        }
-    }
-
-    fn supervise(&mut self) -> Result<(), ImportError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let source = Source::connect(&self.import.config)?;
+        let connect = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            Ok::<_, ImportError>((runtime, Source::connect(&self.import.config)?))
+        };
+        let (runtime, source) =
+            connect().inspect_err(|error| self.set_state(ImportState::Waiting, Some(error.to_string())))?;
 
         while !self.stop.is_stopped() {
             let next = clock::now() + INTERVAL;
@@ -302,10 +307,14 @@ impl Supervisor {
             self.store_clock(runtime, clock_us)?;
         }
 
-        source.report(&stored.offsets);
+        let reported = self.reports.attempt(|| {
+            source.report(&stored.offsets);
+            source.report_error().map_or(Ok(()), Err)
+        });
+
         let partitions = Vec::from_iter(stored.offsets.iter().map(|offset| offset.partition));
         self.ends = source.offsets(&partitions, Position::Latest)?;
-        source.report_error().map_or(Ok(()), Err)
+        reported
     }
 
     /// Keeps events from expiring by a time that is later than `clock_us`, if this import adds events.
@@ -341,9 +350,9 @@ impl Supervisor {
         status.partitions = partitions;
     }
 
-    /// Publishes the state, and logs it if it has changed.
+    /// Publishes the state, and reports it to the supervisor.
     fn set_state(&self, state: ImportState, error: Option<String>) {
-        // The status belongs to the supervisor of the next leader epoch by now.
+        // The status belongs to the controller of the next leader epoch by now.
         if self.stop.is_stopped() {
             return;
         }
@@ -358,11 +367,9 @@ impl Supervisor {
         let mut status = self.import.status.lock();
         let reason = error.as_deref().unwrap_or_default();
         match state {
-            _ if state == status.state => {}
-            ImportState::Stopped => tracing::error!(import, "import stopped: {reason}"),
-            ImportState::Waiting => tracing::warn!(import, "import failed and will retry: {reason}"),
-            ImportState::Running => tracing::info!(import, "import is running"),
-            ImportState::Starting | ImportState::Paused => {}
+            ImportState::Stopped => self.work.stopped(reason),
+            ImportState::Waiting => _ = self.work.failed(reason),
+            ImportState::Starting | ImportState::Running | ImportState::Paused => self.work.succeeded(),
         }
 
         self.import.progress.is_running.store(state == ImportState::Running, Relaxed);

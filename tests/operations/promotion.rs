@@ -1,0 +1,171 @@
+//! The silence of a restored copy until it is promoted. Webhooks and import offsets are tested with their
+//! features.
+
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, run_cli, transfer},
+    http, lake, programs, wait,
+};
+use serde_json::{Value as Json, json};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tollgate_backup::PointInTime;
+use tollgate_schema::value::Value;
+use tollgate_sys::clock;
+
+/// Returns settings with a continuous backup and a Parquet export, which both write below `outside`.
+fn settings(outside: &Path) -> Settings {
+    let export = lake::export("lake", outside.join("lake").to_str().unwrap(), "");
+    lake::settings(format!("{export}[backup]\nto = {:?}\nevery_ms = 100\n", outside.join("backup")))
+}
+
+fn get(server: &Server, path: &str) -> Json {
+    http::get(server.http, &format!("/api/v1/{path}")).unwrap().json()
+}
+
+/// Waits for a backup that starts after this call, and returns a time that it covers.
+fn wait_for_backup(server: &Server) -> i64 {
+    let now_us = clock::wall_us();
+    let is_done = || get(server, "admin/backup")["status"]["last_success_us"].as_i64() > Some(now_us);
+    wait::until_true(is_done).expect("a backup succeeds");
+    now_us
+}
+
+/// Runs and stops a database that exports and backs up three events. Returns a time in its backup.
+fn run_original(outside: &Path) -> i64 {
+    let mut original = Server::with(&settings(outside));
+    assert!(run_cli(&original, &["promote"]).contains("nothing changed"));
+
+    lake::add_events(&original, 0..3);
+    lake::wait_for_events(&original, "lake", 3);
+    let covered_us = wait_for_backup(&original);
+    assert!(original.stop().success());
+    covered_us
+}
+
+fn restore(server: &Server, outside: &Path, options: &[&str]) {
+    let mut command = server.command(&["restore", "--data-dir", "data"]);
+    let output = programs::run(command.arg(outside.join("backup")).args(options));
+    assert!(output.contains("run `tollgate promote`"), "{output}");
+}
+
+fn files(outside: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut paths = lake::files_in(outside);
+    paths.sort();
+    Vec::from_iter(paths.into_iter().map(|path| (path.clone(), std::fs::read(path).unwrap())))
+}
+
+fn assert_waiting(server: &Server) {
+    let is_waiting = |health: &Json| health["awaits_promotion"] == true && health["status"] == "degraded";
+    wait::until_matches(|| get(server, "health"), is_waiting).expect("the health check reports the wait");
+    assert!(run_cli(server, &["status"]).contains("until you run `tollgate promote`"));
+    assert!(http::get(server.http, "/metrics").unwrap().body.contains("\ntollgate_awaits_promotion 1\n"));
+}
+
+#[test]
+fn restored_copy_is_silent_across_restarts_and_catches_up_when_promoted() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    run_original(outside);
+    let before = files(outside);
+
+    let mut copy = Server::prepare(&settings(outside));
+    restore(&copy, outside, &[]);
+    for id in 3..5 {
+        copy.restart();
+        assert_waiting(&copy);
+        lake::add_events(&copy, id..id + 1);
+
+        // Together, the pauses exceed the ten intervals after which another node may take over the backup.
+        wait::pause(Duration::from_millis(700));
+        copy.kill();
+    }
+    assert!(files(outside) == before, "the copy wrote to a destination");
+
+    copy.restart();
+    assert!(run_cli(&copy, &["promote"]).starts_with("promoted"));
+    lake::wait_for_events(&copy, "lake", 5);
+    wait_for_backup(&copy);
+
+    copy.kill();
+    copy.restart();
+    assert_eq!(get(&copy, "health")["awaits_promotion"], false);
+    wait_for_backup(&copy);
+
+    // The backup contains the promotion, which must not apply to the next copy.
+    let mut next = Server::prepare(&settings(outside));
+    restore(&next, outside, &[]);
+    next.restart();
+    assert_waiting(&next);
+    assert_eq!(next.volt_sql("SELECT COUNT(*) FROM events"), Some(Value::BigInt(5)));
+}
+
+#[test]
+fn point_in_time_and_repartitioned_copies_await_promotion() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    let until = PointInTime(run_original(outside)).to_string();
+
+    for (partitions, options) in [(2, ["--until", &until]), (3, ["--partitions", "3"])] {
+        let mut copy = Server::prepare(&Settings { partitions, ..settings(outside) });
+        restore(&copy, outside, &options);
+        copy.restart();
+        assert_waiting(&copy);
+    }
+}
+
+#[test]
+fn erasure_does_not_wait_for_the_withheld_backup() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    run_original(outside);
+
+    let mut copy = Server::prepare(&settings(outside));
+    restore(&copy, outside, &[]);
+    copy.restart();
+
+    let schema = "CREATE TABLE pays (who VARCHAR(9) NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(9) NOT NULL);
+        PARTITION TABLE pays ON COLUMN who; CREATE INDEX pays_of_payer ON pays (who, at);";
+    let policy = "policy = 'pay'\nevent = { table = 'pays', time = 'at', id = 'id' }\n\
+        entities = { payer = 'who' }\nhttp = { path = '/pay' }\notherwise = { action = 'PASS' }";
+    copy.post_ok("/api/v1/packs/shop", &json!({ "files": { "schema.sql": schema, "pay.toml": policy } }));
+    copy.post_ok("/pay", &json!({ "who": "ann", "id": "1" }));
+
+    run_cli(&copy, &["rules", "erase", "shop", "payer", "ann"]);
+    assert_eq!(copy.volt_sql("SELECT COUNT(*) FROM pays"), Some(Value::BigInt(0)));
+    assert_waiting(&copy);
+}
+
+#[test]
+fn cluster_founded_from_a_restore_is_silent_across_failovers() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    run_original(outside);
+    let before = files(outside);
+
+    let mut cluster = Cluster::prepare(3, &settings(outside));
+    restore(&cluster.nodes[0], outside, &[]);
+    cluster.bootstrap();
+    cluster.fail_over();
+
+    // Only the first node has the restored directory.
+    if cluster.leader() == 0 {
+        transfer(&cluster.nodes[0], "1");
+    }
+    let leader = cluster.leader();
+    lake::add_events(&cluster.nodes[leader], 3..5);
+    cluster.nodes.iter().for_each(assert_waiting);
+    assert!(files(outside) == before, "the copy wrote to a destination");
+
+    assert!(run_cli(&cluster.nodes[0], &["promote"]).starts_with("promoted"));
+    lake::wait_for_events(&cluster.nodes[leader], "lake", 5);
+
+    // The restored directory does not silence the cluster again.
+    transfer(&cluster.nodes[0], "0");
+    wait_for_backup(&cluster.nodes[0]);
+    for node in &cluster.nodes {
+        wait::until_true(|| get(node, "health")["awaits_promotion"] == false).expect("every node notices");
+    }
+}
