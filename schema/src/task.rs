@@ -38,6 +38,7 @@ pub enum Schedule {
 /// The action to take when a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorAction {
+    /// The failure is reported, and the run is retried until the next one is due.
     Log,
     Ignore,
     /// The task is disabled.

@@ -50,7 +50,7 @@ pub fn task_key(task: &str, due_us: i64) -> String {
 }
 
 /// Returns whether `key` has the form of a [`task_key`].
-fn is_task_key(key: &[u8]) -> bool {
+pub(crate) fn is_task_key(key: &[u8]) -> bool {
     let Some(run) = key.strip_prefix(b"task ") else { return false };
     let name_and_time = str::from_utf8(run).ok().and_then(|run| run.rsplit_once(' '));
     name_and_time.is_some_and(|(_, due_us)| due_us.parse::<i64>().is_ok())

@@ -1,4 +1,5 @@
-//! Stores the reference time from which each task (`CREATE TASK`) computes its next run.
+//! Stores the reference time from which each task (`CREATE TASK`) computes its next run, and the
+//! tasks that a failure has disabled.
 //!
 //! The times share a table in partition 0 with scheduled policies, so schedules survive restarts and
 //! failovers.
@@ -21,8 +22,29 @@ system_call! {
     }
 }
 
+system_call! {
+    /// Records whether a task is disabled because a run failed, as opposed to by an operator.
+    TaskStopSet("@TaskStopSet") -> () {
+        task: String,
+        is_stopped: bool,
+    }
+}
+
+system_call! {
+    /// Returns the tasks that are recorded as stopped.
+    TaskStopList("@TaskStopList") -> Vec<String> {}
+}
+
+/// The start of the row key of a stopped task.
+const STOPPED_PREFIX: &str = "stopped task ";
+
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::system(begin), Procedure::system(set)]
+    vec![
+        Procedure::system(begin),
+        Procedure::system(set),
+        Procedure::system(set_stopped),
+        Procedure::system(list_stopped).read_only(),
+    ]
 }
 
 /// Returns a task's row key. It cannot collide with a policy name, because those contain no spaces.
@@ -49,4 +71,20 @@ fn set(tx: &mut Tx<'_>, call: TaskTimeSet) -> Result<(), Abort> {
         tx.tollgate_runs().delete(&key)?;
     }
     Ok(())
+}
+
+fn set_stopped(tx: &mut Tx<'_>, call: TaskStopSet) -> Result<(), Abort> {
+    let key = format!("{STOPPED_PREFIX}{}", call.task);
+    let period_start = tx.now_us();
+    if call.is_stopped {
+        tx.tollgate_runs().upsert(TollgateRuns { policy: &key, period_start })?;
+    } else {
+        tx.tollgate_runs().delete(&key)?;
+    }
+    Ok(())
+}
+
+fn list_stopped(tx: &mut Tx<'_>, TaskStopList {}: TaskStopList) -> Result<Vec<String>, Abort> {
+    let keys = tx.read().tollgate_runs().scan().map(|run| run.policy());
+    Ok(keys.filter_map(|key| key.strip_prefix(STOPPED_PREFIX)).map(String::from).collect())
 }

@@ -24,6 +24,14 @@ pub(super) struct Key<'a> {
     earlier: Option<KeyHash>,
 }
 
+impl Key<'_> {
+    /// Returns whether a decline uses up the key. A task retries a failed run under the same key, so that the
+    /// run commits at most once across failovers.
+    pub(super) fn stores_declines(&self) -> bool {
+        !idempotency::is_task_key(self.text)
+    }
+}
+
 impl Job {
     /// Returns the idempotency key of a call, if it has one that counts.
     #[inline]

@@ -153,6 +153,7 @@ impl Job {
 
         if let Some(key) = request.key
             && is_verdict
+            && key.stores_declines()
             && idempotency::is_decline(&failure)
             && let Err(transient) = self.store_decline(request, key, &failure)
         {

@@ -24,7 +24,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement> {
         schedule,
         procedure,
         parameters: Vec::new(),
-        on_error: ErrorAction::Stop,
+        on_error: ErrorAction::Log,
         scope: TaskScope::Database,
         user: None,
         is_enabled: true,
