@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod architecture;
+mod background;
 mod book;
 mod budgets;
 mod dependencies;
