@@ -266,6 +266,24 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_background_failing{job="tollgate",instance="n1",kind="task",name="SWEEP"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateBackgroundWorkFailing",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_awaits_promotion{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateAwaitsPromotion",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_logins_refused_total{job="tollgate",instance="n1"}'
         values: 0x9 120+120x20
     promql_expr_test:

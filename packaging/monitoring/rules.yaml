@@ -273,6 +273,22 @@ groups:
             Transactions since the last backup exist only on the nodes' disks. Check the leader's log for the
             cause.
           runbook: "docs/operations/runbooks.md#tollgatebackupbehind"
+      - alert: TollgateBackgroundWorkFailing
+        expr: tollgate_background_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} is failing on {{ $labels.instance }}."
+          description: "Run `tollgate status` as an administrator, or read the node's log, to see the error."
+          runbook: "docs/operations/runbooks.md#tollgatebackgroundworkfailing"
+      - alert: TollgateAwaitsPromotion
+        expr: max by (job) (tollgate_awaits_promotion) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is a restored copy, and sends no backups, exports or webhooks."
+          description: "If it replaces the original database, run `tollgate promote`."
+          runbook: "docs/operations/runbooks.md#tollgateawaitspromotion"
       - alert: TollgateLoginsRefused
         expr: sum by (job) (rate(tollgate_logins_refused_total[5m])) > 1
         for: 5m
