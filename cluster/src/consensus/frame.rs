@@ -60,6 +60,9 @@ pub struct Heartbeat {
     pub log_budget_bytes: Option<u64>,
     /// Whether it ignores the leader's entries for lack of disk space.
     pub is_skipping_entries: bool,
+    /// Whether it has received entries that it cannot acknowledge yet.
+    #[serde(default)]
+    pub is_storing_entries: bool,
     /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).

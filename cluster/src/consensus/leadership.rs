@@ -282,7 +282,7 @@ impl Consensus {
         }
     }
 
-    /// Stops accepting calls when nothing commits, and steps down if the followers are not the cause.
+    /// Stops accepting calls when nothing commits.
     fn check_commit_timeout(&mut self) {
         let waited_ms = self.leadership.commit_wait_ticks * TICK_MS;
         let has_timed_out = waited_ms >= self.commit_timeout_ms();
@@ -293,15 +293,6 @@ impl Consensus {
                 "no log entry has been synced by a quorum for {waited_ms} ms; rejecting calls until \
                  commits resume"
             );
-        }
-
-        // The followers report that they are healthy, yet nothing commits, so this node's entries are not
-        // reaching them. A handover needs a follower that has caught up, so step down instead.
-        if waited_ms > 0
-            && waited_ms.is_multiple_of(self.stall_timeout_max_ms())
-            && self.has_healthy_quorum_of_followers()
-        {
-            self.replica.forget_leader();
         }
     }
 

@@ -11,6 +11,7 @@
 //! - `frame`: messages between members.
 //! - `peer`: the last known state of each peer.
 //! - `leadership`: leader epochs, handover and failover.
+//! - `delivery`: detection of entries that do not reach the followers.
 //! - `time`: the bound on this node's time, and its faults.
 //! - `members`: membership changes.
 //! - `drain`: the quorum check before a node is drained.
@@ -26,6 +27,7 @@
 //! - `view`: cluster status for other components.
 
 mod backup;
+mod delivery;
 mod digests;
 mod drain;
 mod frame;
@@ -207,6 +209,7 @@ pub struct Consensus {
     leader_heartbeats: staleness::LeaderHeartbeats,
     leadership: leadership::LeadershipState,
     drain: drain::DrainState,
+    delivery: delivery::DeliveryState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
     storage: storage::StorageState,
@@ -266,6 +269,7 @@ impl Consensus {
             leader_heartbeats: staleness::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
             drain: drain::DrainState::default(),
+            delivery: delivery::DeliveryState::default(),
             digests: digests::Digests::default(),
             storage: storage::StorageState::default(),
             backup: backup::BackupState::default(),
@@ -300,6 +304,8 @@ impl Consensus {
             self.record_leader_heartbeat(from, heartbeat);
             self.assist_recovery(heartbeat);
             self.record_backup(heartbeat.backup_index);
+        } else if frame.is_bulk() {
+            self.record_received_entries();
         }
 
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
@@ -364,8 +370,12 @@ impl Consensus {
     /// Advances the timers by [`TICK_MS`]. A standalone node does not need to tick.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        self.replica.tick();
+        if !self.abstains() {
+            self.replica.tick();
+        }
+
         self.tick_progress();
+        self.tick_delivery();
         self.tick_leadership();
         self.tick_offers();
 
@@ -414,6 +424,7 @@ impl Consensus {
             is_indexing: self.storage.is_indexing,
             log_budget_bytes: self.storage.log_budget_bytes,
             is_skipping_entries: self.storage.is_skipping_entries,
+            is_storing_entries: self.is_storing_entries(),
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,
@@ -508,7 +519,12 @@ impl Consensus {
             actions.events.push(LogEvent::ReadIndexConfirmed(number));
         }
 
-        actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
+        for message in messages.drain(..) {
+            if let Some(peer) = self.peers.get_mut(&message.to()) {
+                peer.delivery.record_sent(&message, self.replica.last_index());
+            }
+            actions.frames.push((message.to(), Frame::Raft(message)));
+        }
     }
 
     /// Returns whether `member` is this node or has sent a heartbeat recently.

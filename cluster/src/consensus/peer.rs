@@ -1,6 +1,6 @@
 //! The last known state of a peer, based on its heartbeats and on reports from the transport.
 
-use super::frame::Heartbeat;
+use super::{delivery::Delivery, frame::Heartbeat};
 
 /// Another cluster member, or a node that is requesting to join.
 #[derive(Debug, Clone, Default)]
@@ -8,6 +8,7 @@ pub(super) struct Peer {
     pub(super) name: String,
     pub(super) heartbeat: Heartbeat,
     pub(super) commits: RecentCommits,
+    pub(super) delivery: Delivery,
     pub(super) last_heartbeat_tick: Option<u64>,
     /// The number of ticks without a heartbeat after which the peer times out.
     pub(super) timeout_ticks: u64,

@@ -12,7 +12,10 @@ const MONITORED: [Component; 3] = [Component::Network, Component::Executor, Comp
 pub(super) struct Faults {
     now_ms: u64,
     stalled: Option<Component>,
-    loses_entries: bool,
+    /// The size above which frames from or to the node are lost.
+    frame_bytes_max: Option<usize>,
+    /// Whether the node's transport holds back all appends.
+    defers_appends: bool,
     sync_ms: u64,
     /// Completion time and ready number of the log write in flight.
     sync: Option<(u64, u64)>,
@@ -20,7 +23,15 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn loses(&self, frame: &Frame, receiver: &Faults) -> bool {
-        self.loses_entries && frame.is_bulk() || receiver.stalled == Some(Component::Peers)
+        let is_too_large = |bytes_max: usize| {
+            let mut bytes = Vec::new();
+            frame.encode(&mut bytes);
+            bytes.len() > bytes_max
+        };
+
+        self.frame_bytes_max.or(receiver.frame_bytes_max).is_some_and(is_too_large)
+            || receiver.defers_appends && frame.is_bulk()
+            || receiver.stalled == Some(Component::Peers)
     }
 }
 
@@ -67,6 +78,13 @@ impl Nodes {
         }
     }
 
+    /// Proposes an entry on node 0, from and to which no frame larger than a packet gets through.
+    fn propose_beyond_mtu(&mut self, bytes: usize) {
+        self.0[0].faults.frame_bytes_max = Some(1_400);
+        let leader = &mut self.0[0].consensus;
+        leader.propose(leader.leader_epoch().unwrap(), vec![0; bytes].into()).unwrap();
+    }
+
     fn term(&self) -> u64 {
         self.0.iter().map(|node| node.consensus.term()).max().unwrap()
     }
@@ -110,14 +128,63 @@ fn follower_with_stalled_peer_thread_reports_no_leader() {
 }
 
 #[test]
-fn leader_that_cannot_send_entries_is_replaced() {
-    let mut nodes = Nodes::three();
-    nodes.0[0].faults.loses_entries = true;
-    nodes.load(3);
-    assert_eq!(nodes.outages(), [Some(Outage::NotServing); 3]);
+fn leader_that_loses_large_frames_is_replaced_like_an_unreachable_one() {
+    for (names, others_lose_too) in [(&[][..], false), (&["d", "e"], false), (&[], true)] {
+        // The phase changes the randomized election timeouts and their distance from the heartbeats.
+        for phase in 0..8 {
+            let mut nodes = Nodes::three();
+            for name in names {
+                nodes.add(name);
+            }
+            nodes.run(2 * SECOND + phase);
+            for node in &mut nodes.0 {
+                node.faults.frame_bytes_max = others_lose_too.then_some(1_400);
+            }
 
-    nodes.load(45);
-    assert!(matches!(nodes.leader(), Some(1 | 2)));
+            nodes.propose_beyond_mtu(2_000);
+            nodes.run(3 * SECOND / 2);
+            let leader = nodes.leader().filter(|&leader| leader != 0).expect("a follower has taken over");
+
+            let term = nodes.term();
+            let (before, _) = nodes.0[leader].consensus.committed_and_last_index();
+            nodes.load(5);
+            assert_eq!((nodes.term(), nodes.leader()), (term, Some(leader)));
+            assert!(nodes.0[leader].consensus.committed_and_last_index().0 > before);
+        }
+    }
+}
+
+#[test]
+fn leader_stays_while_its_entries_reach_a_quorum() {
+    let mut nodes = Nodes::three();
+    let term = nodes.term();
+    nodes.0[2].faults.frame_bytes_max = Some(1_400);
+    let leader = &mut nodes.0[0].consensus;
+    leader.propose(leader.leader_epoch().unwrap(), vec![0; 2_000].into()).unwrap();
+
+    nodes.load(5);
+    assert_eq!((nodes.term(), nodes.leader()), (term, Some(0)));
+}
+
+#[test]
+fn leader_stays_while_a_large_entry_is_in_transit_or_waits_for_memory() {
+    for (bytes, is_deferred) in [(5_000_000, false), (2_000, true)] {
+        let mut nodes = Nodes::three();
+        let leader_epoch = nodes.0[0].consensus.leader_epoch();
+        if is_deferred {
+            nodes.0[1].faults.defers_appends = true;
+            nodes.0[1].consensus.record_deferred_entries();
+        }
+
+        nodes.propose_beyond_mtu(bytes);
+        nodes.run(3 * SECOND / 2);
+        assert_eq!(nodes.0[0].consensus.leader_epoch(), leader_epoch, "{bytes} bytes");
+
+        nodes.run(3 * SECOND / 2);
+        nodes.0[1].faults.defers_appends = false;
+        nodes.run(2 * SECOND);
+        assert!(matches!(nodes.leader(), Some(1 | 2)), "the allowance is limited");
+    }
 }
 
 #[test]

@@ -354,7 +354,10 @@ impl Transport {
 
             // Only log entries wait. Heartbeats and votes arrive on the other connection.
             if frames[0].is_bulk() {
-                self.backpressure.admit_write().await;
+                if self.backpressure.is_active() {
+                    self.cluster.replication.change(Consensus::record_deferred_entries);
+                    self.backpressure.admit_write().await;
+                }
                 while self.is_backlog_full() {
                     sleep(Duration::from_millis(1)).await;
                 }
