@@ -179,6 +179,7 @@ fn reasons(health: &Health) -> Vec<String> {
     let conditions = [
         health.outage.as_ref().map(|reason| format!("no decisions are being made: {reason}")),
         health.progress_problem.clone(),
+        health.overload.as_ref().map(|effect| format!("this node is overloaded: {effect}")),
         health.corruption.clone(),
         health.writes_refused.as_ref().map(|reason| format!("writes are rejected: {reason}")),
         health.memory_warning.clone(),

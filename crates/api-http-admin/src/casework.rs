@@ -26,6 +26,7 @@ use tollgate_casework::{
 };
 use tollgate_node::{
     calls::{
+        admission::WhenBusy,
         single::{KeyScope, SingleCall},
         system,
     },
@@ -276,7 +277,8 @@ async fn give_once(context: &HttpContext, call: &LedgerAddPoints, key: &str) -> 
     let identity = Some((identity.as_bytes(), KeyScope::Procedure));
     let call = SingleCall { procedure, parameters, destination: None, identity };
 
-    match call.submit_prepared(router, &context.latency).await?.reply().await.map_err(ApiError::from) {
+    let pending = call.submit_prepared(router, &context.latency, WhenBusy::Proceed).await?;
+    match pending.reply().await.map_err(ApiError::from) {
         // This route reports a reused key as a conflict.
         Err(error) if error.code == "idempotency_key_reused" => {
             Err(ApiError::new(StatusCode::CONFLICT, "aborted", error.message))

@@ -26,6 +26,9 @@ pub struct Health {
     pub outage: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_problem: Option<String>,
+    /// The way in which the node limits its load, if it is overloaded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corruption: Option<String>,
     #[serde(flatten)]
@@ -124,6 +127,7 @@ async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Js
         deciding: service.outage.is_none(),
         outage: service.outage,
         progress_problem: service.progress_problem.map(str::to_string),
+        overload: service.admission.overload.map(str::to_string),
         corruption: service.scrub.corruption,
         time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION").to_string(),
@@ -157,6 +161,7 @@ pub(crate) async fn show_recovering(
         deciding: false,
         outage: Some("this node is recovering its data".to_string()),
         progress_problem: None,
+        overload: None,
         corruption: None,
         time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION").to_string(),

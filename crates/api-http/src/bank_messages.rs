@@ -9,11 +9,8 @@ use crate::{
     policies::{self, PAST_DEADLINE, PolicyResponse, ReplyShape},
 };
 use axum::http::{StatusCode, Uri};
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
-use tollgate_node::calls::{router::AdmissionError, single::SingleCall};
+use std::{sync::Arc, time::Instant};
+use tollgate_node::calls::{admission::WhenBusy, router::AdmissionError, single::SingleCall};
 use tollgate_registry::registry::ProcedureId;
 use tollgate_rules::{Policy, runtime::decide};
 use tollgate_sys::clock;
@@ -53,22 +50,18 @@ pub(crate) async fn decide(
 
     let procedure = context.router.admit_id(procedure)?;
     let mut calls = Vec::new();
-    let time_left =
-        || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {
+        // Once a message has been accepted, its further events wait. Otherwise a large one would never fit.
+        let when_busy =
+            if calls.is_empty() { WhenBusy::Reject { deadline } } else { WhenBusy::bulk(deadline) };
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
-        calls.push(call::submit_prepared(context, call, time_left()).await?);
+        calls.push(call.submit_prepared(&context.router, &context.latency, when_busy).await?);
     }
 
     let mut status = StatusCode::OK;
     for (pending, row) in calls.into_iter().zip(&mut rows) {
-        let reply = match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok(),
-            None => Some(call::reply(pending).await),
-        };
-
-        match reply {
-            Some(reply) => match policies::decode_reply(context, uri, policy.clone(), &reply?)? {
+        match call::reply_by(pending, deadline).await? {
+            Some(reply) => match policies::decode_reply(context, uri, policy.clone(), &reply)? {
                 (ReplyShape::Current(policy), values) => *row = (policy, values),
                 (ReplyShape::Historical(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
             },

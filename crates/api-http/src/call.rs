@@ -5,11 +5,10 @@ use crate::{
     budget::{self, ResponseBuffer},
     error::{ApiError, Result},
 };
-use std::{sync::Arc, time::Duration};
-use tollgate_config::limits;
+use std::{sync::Arc, time::Instant};
 use tollgate_node::calls::{
     CallError,
-    router::AdmissionError,
+    admission::WhenBusy,
     single::{self, Pending, SingleCall},
 };
 use tollgate_schema::codec::response::Response;
@@ -61,33 +60,25 @@ pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>> {
     ResponseBuffer::new().fill(|out| serde_json::to_writer(out, value))
 }
 
-/// Runs a call. The wait for space in the executor's queue has a timeout, but execution does not.
+/// Runs a call, or rejects it if the node is too busy.
 pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Result<Reply, CallError> {
-    reply(submit_prepared(context, call.prepare(&context.router)?, Duration::MAX).await?).await
+    let call = call.prepare(&context.router)?;
+    let when_busy = WhenBusy::Reject { deadline: None };
+    reply(call.submit_prepared(&context.router, &context.latency, when_busy).await?).await
 }
 
-/// Submits a prepared call to its executor. See [`admitted_within`].
-pub(crate) async fn submit_prepared(
-    context: &HttpContext,
-    call: SingleCall<'_>,
-    max_wait: Duration,
-) -> Result<Pending, AdmissionError> {
-    admitted_within(context, max_wait, call.submit_prepared(&context.router, &context.latency)).await
+/// Awaits the reply. The call is not started if the client disconnects first.
+async fn reply(pending: Pending) -> Result<Reply, CallError> {
+    Ok(pending.reply_while_connected(budget::client_disconnected()).await?.into())
 }
 
-/// Awaits a submission. Waits for a flush if memory is short, and then for queue space for
-/// `HTTP_ADMISSION_MAX_MS`, but no longer than `max_wait` in total.
-pub(crate) async fn admitted_within<T>(
-    context: &HttpContext,
-    max_wait: Duration,
-    submission: impl Future<Output = Result<T, AdmissionError>>,
-) -> Result<T, AdmissionError> {
-    let queue_wait = Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS);
-    let timeout = max_wait.min(context.router.flush_wait_max() + queue_wait);
-
-    tokio::time::timeout(timeout, submission).await.unwrap_or(Err(AdmissionError::Busy))
-}
-
-pub(crate) async fn reply(pending: Pending) -> Result<Reply, CallError> {
-    Ok(pending.reply().await?.into())
+/// Awaits the reply, or returns `None` at the deadline. The caller then acts on a fallback, so a call with a
+/// deadline is never abandoned: its event must count toward later limits.
+pub(crate) async fn reply_by(
+    pending: Pending,
+    deadline: Option<Instant>,
+) -> Result<Option<Reply>, CallError> {
+    let Some(deadline) = deadline else { return reply(pending).await.map(Some) };
+    let outcome = tokio::time::timeout_at(deadline.into(), pending.reply()).await;
+    Ok(outcome.ok().transpose()?.map(Reply::from))
 }

@@ -20,6 +20,7 @@ use std::{
 };
 use tollgate_node::{
     calls::{
+        admission::WhenBusy,
         router::AdmissionError,
         single::{KeyScope, SingleCall},
     },
@@ -221,12 +222,9 @@ async fn evaluate(
     let procedure = context.router.admit_id(procedure)?;
     let identity = identity.map(|key| (key, KeyScope::Endpoint));
     let call = SingleCall { procedure, parameters, destination: None, identity };
-    let max_wait =
-        deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
-    let pending = call::submit_prepared(context, call, max_wait).await?;
-
-    let Some(deadline) = deadline else { return Ok(Some(call::reply(pending).await?)) };
-    Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
+    let pending =
+        call.submit_prepared(&context.router, &context.latency, WhenBusy::Reject { deadline }).await?;
+    Ok(call::reply_by(pending, deadline).await?)
 }
 
 pub(crate) fn encode_event(

@@ -4,8 +4,8 @@
 
 use crate::{
     HttpContext,
-    budget::ResponseBuffer,
-    call::{self, Reply},
+    budget::{self, ResponseBuffer},
+    call::Reply,
     error::{ApiError, Result},
     policies::{self, DEADLINE_MS},
     procedures::identity,
@@ -18,13 +18,20 @@ use axum::{
 };
 use std::{
     io::{self, Write},
-    sync::Arc,
-    time::{Duration, Instant},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
 };
 use tollgate_config::limits;
 use tollgate_engine::call::Arrival;
 use tollgate_node::{
-    calls::batch::{CallBatch, Replies},
+    calls::{
+        admission::WhenBusy,
+        alongside,
+        batch::{BatchClient, CallBatch, Replies},
+    },
     security::Caller,
 };
 use tollgate_registry::registry::ProcedureId;
@@ -78,9 +85,7 @@ pub(crate) async fn decide(
         lines.push(Line { number, warning, outcome: queued.err().map(Err) });
     }
 
-    let submission = batch.submit(router, "an HTTP client".to_string(), context.memory_pool.reservation());
-    let pending = call::admitted_within(context, Duration::MAX, submission).await?;
-    let Replies { outcomes, memory: _memory } = pending.replies().await.ok_or_else(stopped)?;
+    let Replies { outcomes, memory: _memory } = run(context, batch).await?;
     context.latency.record(&[Arrival { received_us, calls: outcomes.len() as u32 }], clock::stopwatch_us());
 
     for (number, outcome) in outcomes {
@@ -106,6 +111,28 @@ pub(crate) async fn decide(
     })?;
 
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE)], Extension(HidesErrors), body).into_response())
+}
+
+/// Runs the calls as fast as the node can take them. Once the client has disconnected, the rest are skipped.
+async fn run(context: &HttpContext, batch: CallBatch) -> Result<Replies> {
+    let is_disconnected = Arc::new(AtomicBool::new(false));
+    let flag = is_disconnected.clone();
+    let client = BatchClient {
+        name: "an HTTP client".to_string(),
+        when_busy: WhenBusy::bulk(None),
+        has_gone: Box::new(move || flag.load(Ordering::Relaxed)),
+    };
+
+    let replies = async {
+        let pending = batch.submit(&context.router, client, context.memory_pool.reservation()).await?;
+        pending.replies().await.ok_or_else(stopped)
+    };
+    let abandon = async {
+        budget::client_disconnected().await;
+        is_disconnected.store(true, Ordering::Relaxed);
+    };
+
+    alongside(replies, abandon).await
 }
 
 /// Returns the lines that are not blank, with their numbers.

@@ -21,7 +21,8 @@ use tollgate_engine::{
 use tollgate_node::{
     calls::{
         CallError,
-        batch::{CallBatch, NumberedOutcome, Replies},
+        admission::WhenBusy,
+        batch::{BatchClient, CallBatch, NumberedOutcome, Replies},
         forwarded,
         volt::{self, SystemError},
     },
@@ -83,7 +84,10 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     let channel = sink.connection.channel.as_ref();
     let request =
         channel.map(|channel| forwarded::Request::new(channel, handle as u64, Some(volt::write_failures)));
-    let pending = match forwarded::scope(request, batch.submit(router, sink.caller(), memory)).await {
+    let connection = sink.connection.clone();
+    let has_gone = Box::new(move || connection.is_closed());
+    let client = BatchClient { name: sink.caller(), when_busy: WhenBusy::Wait, has_gone };
+    let pending = match forwarded::scope(request, batch.submit(router, client, memory)).await {
         Ok(pending) => pending,
         Err(rejection) => {
             reject((&rejection).into());

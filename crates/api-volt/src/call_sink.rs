@@ -81,6 +81,10 @@ impl ReplySink for CallSink {
         Ok(self.connection.reserve_reply(bytes)?)
     }
 
+    fn is_abandoned(&self) -> bool {
+        self.connection.is_closed()
+    }
+
     fn caller(&self) -> String {
         self.metrics.peer.to_string()
     }

@@ -14,6 +14,7 @@ use tollgate_config::limits;
 use tollgate_engine::call::{Batch, Call, PayloadKind, Target};
 use tollgate_node::{
     calls::{
+        admission::WhenBusy,
         router::AdmissionError,
         volt::{SystemError, admit},
     },
@@ -248,7 +249,7 @@ impl Dispatcher {
         }
 
         // Submission fails only after the executor has stopped, and connections are closed before then.
-        let _ = self.context.router.submit(batch, run_on).await;
+        let _ = self.context.router.submit(batch, run_on, WhenBusy::Wait).await;
     }
 }
 

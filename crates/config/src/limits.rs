@@ -220,8 +220,19 @@ pub const SPANS_WAITING_MAX: usize = 8192;
 /// Maximum spans per Kafka batch. Producers control sampling, and a span is larger than most records.
 pub const SPANS_PER_BATCH_MAX: usize = 256;
 
-/// Time that an HTTP call waits for space in the executor queue before it is rejected as busy.
-pub const HTTP_ADMISSION_MAX_MS: u64 = 200;
+/// The predicted wait above which a call is rejected as busy. The actual wait stays below one second even if
+/// the prediction is off by half.
+pub const QUEUE_WAIT_MAX_MS: u64 = 500;
+
+/// The predicted wait above which a protocol with backpressure stops reading. It keeps the executors busy,
+/// and lets other calls meet their deadlines during a bulk load.
+pub const PACED_WAIT_MAX_MS: u64 = 20;
+
+/// Time that a bulk request over HTTP waits for its turn before it is rejected as busy.
+pub const BULK_WAIT_MAX_MS: u64 = 5_000;
+
+/// Time that an HTTP call waits while the queue is at its memory limit before it is rejected as busy.
+pub const QUEUE_MEMORY_WAIT_MAX_MS: u64 = 200;
 
 /// Maximum length of an idempotency key.
 pub const IDENTITY_BYTES_MAX: usize = 128;

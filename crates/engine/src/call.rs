@@ -145,6 +145,12 @@ pub trait ReplySink: Send + Sync {
         None
     }
 
+    /// Returns whether the caller has gone. Its calls then fail without starting, but a running one is not
+    /// interrupted. Once true, the result must stay true.
+    fn is_abandoned(&self) -> bool {
+        false
+    }
+
     /// Returns whether a system call may start or restart now. If not, it fails without having run.
     fn admit_system_call(&self, _handle: i64) -> bool {
         true

@@ -16,6 +16,7 @@ use crate::{
     idempotency::{TablesInUse, sessions},
     job::{Job, Work},
     limits,
+    load::Load,
     partition::{FatalError, Partition, PartitionState, events::PartitionEvent},
     queue::{EntryId, Queue},
     read_ahead::ParkedCall,
@@ -61,6 +62,7 @@ pub struct Engine {
     waiting_weight: usize,
     /// The total size of the unfinished calls.
     queued_bytes: usize,
+    load: Arc<Load>,
     parked: Vec<ParkedCall>,
     /// A buffer for the entries of a new job.
     started: Vec<EntryId>,
@@ -85,7 +87,7 @@ struct Slot {
     tables_in_use: TablesInUse,
 }
 
-/// A monotonic clock in nanoseconds, supplied by the caller and used only for statistics.
+/// A monotonic clock in nanoseconds, supplied by the caller and used only to measure calls.
 pub type Stopwatch = fn() -> u64;
 
 /// The required freshness of a read snapshot.
@@ -129,6 +131,7 @@ impl Engine {
                 .map(|partition| partition.id)
                 .collect(),
             slots: partitions.into_iter().map(slot).collect(),
+            load: Arc::new(Load::new(ring.partitions())),
             registry,
             ring,
             leader_epoch: None,

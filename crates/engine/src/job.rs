@@ -10,12 +10,14 @@ mod windows;
 
 use crate::{
     call::{Arrival, Batch, Call, PartitionId, PayloadKind, Target},
+    costs::{CallTimer, Costs, size_in_calls},
     counters::{JobCounters, Sample},
     engine::Stopwatch,
     failure::{Failure, FailureKind},
     idempotency::TablesInUse,
     ingest_batch::IngestReader,
     limits,
+    load::Charge,
     long_calls::ShortProcedures,
     memory_budget::MemoryBudget,
     partition::{CallOutcome, FatalError, Partition},
@@ -45,8 +47,10 @@ pub type Visitor = Box<dyn FnMut(&mut [&mut Partition]) + Send>;
 #[derive(Default)]
 pub(crate) struct Work {
     pub batches: Vec<Arc<Batch>>,
-    /// The calls, as indexes into `batches` and into that batch's calls.
-    pub calls: Vec<(u32, u32)>,
+    /// The calls, as indexes into `batches` and into that batch's calls, with their prices.
+    pub calls: Vec<(u32, u32, Charge)>,
+    /// The partitions to which the calls were charged. A restart can add further locks.
+    pub charged: PartitionSet,
     pub visitor: Option<Visitor>,
     /// The leader epoch in which the calls arrived. In a later one, their procedures may be outdated.
     pub leader_epoch: Option<LeaderEpoch>,
@@ -72,7 +76,7 @@ pub(crate) struct Work {
 impl Work {
     #[inline]
     pub(crate) fn remaining(&self) -> impl ExactSizeIterator<Item = (&Batch, &Call)> {
-        self.calls[self.done..].iter().map(|&(batch, call)| {
+        self.calls[self.done..].iter().map(|&(batch, call, _)| {
             let batch = &*self.batches[batch as usize];
             (batch, &batch.calls[call as usize])
         })
@@ -141,6 +145,7 @@ pub struct Job {
     /// The job's own tracker, while `running` is that of a long call.
     pub(crate) suspended: Option<Arc<CallTracker>>,
     stopwatch: Option<Stopwatch>,
+    costs: Option<Arc<Costs>>,
     /// If `None`, no call is treated as long.
     short_procedures: Option<Arc<ShortProcedures>>,
     /// The bytes that transactions may still add to the log.
@@ -173,6 +178,7 @@ impl Job {
             running: Arc::default(),
             suspended: None,
             stopwatch: None,
+            costs: None,
             short_procedures: None,
             log_budget: None,
             memory_budget: Arc::default(),
@@ -186,6 +192,11 @@ impl Job {
     /// Enables execution time statistics and the isolation of long calls.
     pub fn timed(self, stopwatch: Stopwatch, short_procedures: Arc<ShortProcedures>) -> Job {
         Job { stopwatch: Some(stopwatch), short_procedures: Some(short_procedures), ..self }
+    }
+
+    /// Makes a timed job record the time of its calls in `costs`.
+    pub fn with_costs(self, costs: Arc<Costs>) -> Job {
+        Job { costs: Some(costs), ..self }
     }
 
     /// Makes the job roll back transactions that could fill the disk. The caller replenishes `bytes`.
@@ -256,7 +267,11 @@ impl Job {
 
             self.progress.push((0, None));
         } else {
-            self.run_calls(&assignments, now_us);
+            let costs = self.costs.take();
+            let mut timer = CallTimer::new(costs.as_deref().zip(self.stopwatch));
+            self.run_calls(&assignments, now_us, &mut timer);
+            timer.switch_to(None);
+            self.costs = costs;
         }
 
         for id in self.held.iter() {
@@ -275,7 +290,7 @@ impl Job {
         Ok(())
     }
 
-    fn run_calls(&mut self, assignments: &[Assignment], now_us: i64) {
+    fn run_calls(&mut self, assignments: &[Assignment], now_us: i64, timer: &mut CallTimer<'_>) {
         let initial = self.registry.get_owned();
         let mut rebound_registry = None::<Arc<Registry>>;
         self.counters.grow(initial.procedures().len());
@@ -294,6 +309,7 @@ impl Job {
         let mut current_batch = std::ptr::null();
         let mut forwarded = None;
         let mut cancellation = None;
+        let mut is_abandoned = false;
         let _meter = tollgate_storage::meter::install(Some(self.running.meter()));
 
         for Assignment { locks, work, .. } in assignments {
@@ -303,6 +319,7 @@ impl Job {
             // Stop at the first restart, so that the entry's later calls do not overtake that call.
             let mut done = 0;
             let outcome = work.remaining().take(calls_max).try_for_each(|(batch, call)| {
+                timer.switch_to(Some(call.procedure));
                 prefetcher.advance(&self.partitions[..]);
                 // Consecutive calls usually share a batch, so look up its sink only when it changes.
                 if !std::ptr::eq(current_batch, batch) {
@@ -310,6 +327,13 @@ impl Job {
                     current_batch = std::ptr::from_ref(batch);
                     forwarded = batch.sink.forwarded();
                     cancellation = batch.sink.cancellation();
+                    is_abandoned = batch.sink.is_abandoned();
+                }
+
+                if is_abandoned {
+                    self.counters.count(call.procedure, reject(batch, call, ABANDONED));
+                    done += 1;
+                    return Ok(());
                 }
 
                 let registry = rebound_registry.as_ref().unwrap_or(&initial);
@@ -347,10 +371,12 @@ impl Job {
                     Ok(reject(batch, call, NOT_LEADER))
                 } else if let Some(reason) = &cancellation {
                     Ok(fail_now(batch, call, Failure::new(FailureKind::Interrupted, reason.as_str())))
-                } else if let Some(forwarded) = forwarded {
-                    self.run_forwarded(forwarded, &request)
                 } else {
-                    self.run_sampled(&request)
+                    let outcome = match forwarded {
+                        Some(forwarded) => self.run_forwarded(forwarded, &request),
+                        None => self.run_sampled(&request),
+                    };
+                    outcome.inspect(|_| timer.calls += size_in_calls(registered, call, request.parameters()))
                 };
 
                 if let Some((stopwatch, started_ns)) = started {
@@ -501,6 +527,7 @@ impl<'a> Request<'a> {
     }
 }
 
+const ABANDONED: &str = "not applied: the client disconnected before the call started";
 const NOT_LEADER: &str = "not applied: this node is not the leader; please try again";
 
 /// Immediately fails a call that has not run, with an error that invites a retry.

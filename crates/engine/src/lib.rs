@@ -6,11 +6,13 @@
 //! entry, and [`replies`] are held until it commits.
 //!
 //! [`idempotency`] and [`forwarding`] deduplicate retries. [`long_calls`] isolates slow procedures,
-//! [`ingest_batch`] runs Kafka records as calls, and [`expiry`] enforces TTLs and stream retention.
+//! [`ingest_batch`] runs Kafka records as calls, and [`expiry`] enforces TTLs and stream retention. [`costs`]
+//! and [`load`] predict how long a new call would wait.
 
 pub mod block;
 pub mod call;
 mod commit;
+pub mod costs;
 pub mod counters;
 pub mod engine;
 pub mod expiry;
@@ -21,6 +23,7 @@ pub mod idempotency;
 pub mod ingest_batch;
 pub mod job;
 pub mod limits;
+pub mod load;
 pub mod long_calls;
 pub mod memory_budget;
 pub mod partition;

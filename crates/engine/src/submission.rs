@@ -5,9 +5,11 @@ use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
     idempotency::KeyHash,
     ingest_batch::{IngestCall, IngestReader, IngestRecord},
+    load::Charge,
 };
 use std::{
     collections::VecDeque,
+    mem::replace,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -37,6 +39,10 @@ pub struct Submission {
     pub(crate) footprints: VecDeque<(usize, Keys)>,
     /// The index of the first call that has not been queued.
     pub(crate) next: usize,
+    /// The index after the last call. Later calls of the batch belong to another submission.
+    pub(crate) end: usize,
+    /// The price of each call that has not been queued. Empty if the calls do not count toward the load.
+    pub(crate) charges: VecDeque<Charge>,
     /// The leader epoch in which the engine received the calls.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     /// Whether a network thread must not run the calls.
@@ -70,11 +76,46 @@ impl Submission {
 
         Submission {
             footprints: footprints.collect(),
-            batch: Arc::new(batch),
             next: 0,
+            end: batch.calls.len(),
+            charges: VecDeque::new(),
+            batch: Arc::new(batch),
             leader_epoch: None,
             needs_executor: is_tiered,
         }
+    }
+
+    /// Returns whether no call is left.
+    pub fn is_empty(&self) -> bool {
+        self.next == self.end
+    }
+
+    /// Removes and returns the calls before the index `end`.
+    pub(crate) fn split_to(&mut self, end: usize) -> Submission {
+        debug_assert!((self.next..=self.end).contains(&end), "the index is out of range");
+        debug_assert!(self.charges.is_empty(), "the calls were already charged");
+
+        let later = self.footprints.split_off(self.footprints.partition_point(|(index, _)| *index < end));
+        Submission {
+            batch: self.batch.clone(),
+            footprints: replace(&mut self.footprints, later),
+            next: replace(&mut self.next, end),
+            end,
+            charges: VecDeque::new(),
+            leader_epoch: self.leader_epoch,
+            needs_executor: self.needs_executor,
+        }
+    }
+}
+
+/// Returns the partitions that a call locks at first. The set is empty if its target does not exist.
+#[inline]
+pub(crate) fn locks_of(call: &Call, keys: Option<&Keys>, partitions: PartitionId) -> PartitionSet {
+    match (keys, call.target) {
+        (Some(keys), _) => keys.footprint.partitions,
+        (None, Target::All) => PartitionSet::all(partitions),
+        (None, Target::Partition(id)) if id < partitions => PartitionSet::one(id),
+        (None, Target::Partition(_)) => PartitionSet::EMPTY,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of failed calls and entries. Each drives a whole engine with a log that commits immediately.
 
 mod idempotency;
+mod load;
 
 use crate::{
     call::{Arrival, Batch, Call, PayloadKind, ReplySink, Target},

@@ -309,10 +309,14 @@ impl Reader {
         let mut batch = Vec::new();
         let mut bytes = 0;
 
+        // A batch is one transaction, for which other calls have to wait.
+        let affordable = self.import.router.admission.calls_per_transaction(self.target.procedure);
+        let records_max = self.batch_records_max.min(affordable);
+
         merge.drain((now_ms, limit_ms), poll, |message, timestamp_ms| {
             bytes += message.key_len() + message.payload_len();
             batch.push((message, timestamp_ms));
-            if batch.len() >= self.batch_records_max || bytes >= BATCH_BYTES_MAX {
+            if batch.len() >= records_max || bytes >= BATCH_BYTES_MAX {
                 batches.push(std::mem::take(&mut batch));
                 bytes = 0;
             }

@@ -10,6 +10,7 @@ mod events;
 mod idempotency;
 mod openapi;
 mod operators;
+mod overload;
 mod prometheus;
 mod volt_json;
 

@@ -21,6 +21,7 @@ use tollgate_analysis::drift::DriftReport;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::webhooks::WebhookStatus;
 use tollgate_node::{
+    calls::admission::AdmissionStatus,
     peers::report::ClusterReport,
     runtime::status_board::{BackupStatus, PartitionRole},
     security::SecurityStatus,
@@ -58,6 +59,7 @@ fn render(
 ) -> String {
     let mut out = Exposition::default();
     calls(&mut out, &status.calls);
+    admission(&mut out, &status.service.admission);
     drift::write(&mut out, drift);
     tables(&mut out, &status.storage.tables);
     capacity::write(&mut out, status);
@@ -130,6 +132,18 @@ fn security(out: &mut Exposition, status: &SecurityStatus) {
     out.counter("tollgate_denials_total", "Requests denied for lack of permission.").value(status.denials);
     out.gauge("tollgate_audit_events_waiting", "Audit events not yet written to the audit log.")
         .value(status.audit_events_waiting);
+}
+
+fn admission(out: &mut Exposition, status: &AdmissionStatus) {
+    out.gauge(
+        "tollgate_overloaded",
+        "1 while calls are rejected, or their senders are persistently slowed down.",
+    )
+    .value(u8::from(status.overload.is_some()));
+    out.gauge("tollgate_queued_work_seconds", "Predicted time until all admitted calls have run.")
+        .value(status.queued_us as f64 / 1e6);
+    out.counter("tollgate_overload_rejections_total", "Requests that admission control rejected as busy.")
+        .value(status.rejected);
 }
 
 fn calls(out: &mut Exposition, status: &CallStatus) {

@@ -112,7 +112,7 @@ function memberIssues(
 }
 
 function nodeIssues({ service, machine, process, ports, snapshots, recovery, disk_free_bytes_min }) {
-  const { state, writes_refused, long_calls } = service;
+  const { state, writes_refused, long_calls, admission } = service;
   const memory = machine.memory_bytes > 0 ? process.resident_bytes / machine.memory_bytes : 0;
   const long = ({ procedure, caller, running_ms, cannot_be_ended }) => {
     const call = `A call to ${procedure} from ${caller}`;
@@ -139,6 +139,11 @@ function nodeIssues({ service, machine, process, ports, snapshots, recovery, dis
       critical(
         `Writes are rejected: ${writes_refused}.`,
         "Free up space or raise the limit. Writes resume automatically.",
+      ),
+    admission.overload &&
+      warning(
+        `This node is overloaded: ${admission.overload}.`,
+        "Reduce the load, simplify the slowest rules or add CPUs.",
       ),
     ...long_calls.map(long),
     !writes_refused &&

@@ -7,12 +7,13 @@ use crate::{
     idempotency::TablesInUse,
     job::{Assignment, Job, Restart, Visitor, Work, reject},
     limits,
+    load::{Charge, Load},
     long_calls::single_call_batch,
     partition::{CallOutcome, Partition},
     queue::{Entry, EntryId},
     read_ahead::ParkedCall,
     running::CallTracker,
-    submission::{Keys, Submission},
+    submission::{Keys, Submission, locks_of},
 };
 use std::{
     mem::{replace, take},
@@ -86,7 +87,7 @@ impl Engine {
 
         // The partitions whose `Slot::tail` is valid.
         let mut with_tail = PartitionSet::EMPTY;
-        for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
+        for (index, call) in batch.calls.iter().enumerate().take(submission.end).skip(submission.next) {
             let is_keyed = footprints.front().is_some_and(|(keyed, _)| *keyed == index);
             // Each Kafka request has its own sink, so the next one would overtake a waiting ingest batch.
             let phase = (is_keyed && call.payload_kind == PayloadKind::Parameters).then_some(call.procedure);
@@ -98,35 +99,37 @@ impl Engine {
 
             connection.phase = phase;
             let footprint = if is_keyed { footprints.pop_front().map(|(_, keys)| keys) } else { None };
-            let (partitions, slot) = match (&footprint, call.target) {
-                (Some(keys), _) => (keys.footprint.partitions, None),
-                (None, Target::All) => (self.all_partitions(), None),
-                (None, Target::Partition(id)) if id < self.ring.partitions() => {
-                    (PartitionSet::one(id), Some(usize::from(id)))
-                }
-                (None, Target::Partition(_)) => {
-                    reject(batch, call, "the partition does not exist");
-                    continue;
-                }
-            };
+            let partitions = locks_of(call, footprint.as_ref(), self.ring.partitions());
+            let charge = submission.charges.pop_front().unwrap_or_default();
+            if partitions.is_empty() {
+                self.load.release(partitions, [charge]);
+                reject(batch, call, "the partition does not exist");
+                continue;
+            }
 
             // A call behind a long call is copied, so that it does not pin its batch while it waits.
             if partitions.intersects(long) {
                 if self.admit_delayed(batch, call, partitions) {
                     let id = self.entry_for(partitions, footprint, epoch);
-                    self.add_call(connection, id, &Arc::new(single_call_batch(batch, call)), 0, true);
+                    self.add_call(connection, id, &Arc::new(single_call_batch(batch, call)), 0, charge, true);
+                } else {
+                    self.load.release(partitions, [charge]);
                 }
 
                 with_tail = with_tail.difference(partitions);
                 continue;
             }
 
+            let slot = match (&footprint, call.target) {
+                (None, Target::Partition(id)) => Some(usize::from(id)),
+                _ => None,
+            };
             let tail = match slot {
                 Some(slot) if with_tail.intersects(partitions) => self.slots[slot].tail,
                 _ => None,
             };
             let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
-            let is_full = self.add_call(connection, id, batch, index, needs_executor);
+            let is_full = self.add_call(connection, id, batch, index, charge, needs_executor);
 
             // After a full, keyed or multi-partition entry, later calls must not join an older tail.
             match slot {
@@ -199,9 +202,10 @@ impl Engine {
         id: EntryId,
         batch: &Arc<Batch>,
         index: usize,
+        charge: Charge,
         needs_executor: bool,
     ) -> bool {
-        let work = &mut self.queue.entry(id).work;
+        let Entry { work, locks, .. } = self.queue.entry(id);
         debug_assert!(work.visitor.is_none(), "a visit cannot contain calls");
         debug_assert_eq!(work.done, 0, "the entry has already started");
 
@@ -212,7 +216,8 @@ impl Engine {
             work.needs_executor |= needs_executor;
         }
 
-        work.calls.push((work.batches.len() as u32 - 1, index as u32));
+        work.calls.push((work.batches.len() as u32 - 1, index as u32, charge));
+        work.charged = *locks;
 
         let weight = 1 + call.parameters.len() / limits::BYTES_PER_WEIGHT;
         let bytes = queued_bytes(call);
@@ -270,6 +275,13 @@ impl Engine {
     /// Lets a job group decisions as long as it leaves enough partitions for `threads` parallel jobs.
     pub fn set_parallelism(&mut self, threads: usize) {
         self.queue.group_locks_max = self.slots.len() / threads.max(2);
+        self.load.set_parallelism(threads);
+    }
+
+    /// Makes the engine release finished calls from `load`, to which submitters charge them. Call this before
+    /// [`Engine::set_parallelism`].
+    pub fn share_load(&mut self, load: Arc<Load>) {
+        self.load = load;
     }
 
     pub fn new_job(&self) -> Job {
@@ -300,6 +312,11 @@ impl Engine {
             if entry.is_long {
                 // An isolated tracker marks the job as long. `finish` restores the original.
                 job.suspended = Some(replace(&mut job.running, Arc::new(CallTracker::isolated())));
+
+                // A long call needs no executor. If it counted, the next call to its partitions would stop a
+                // whole connection.
+                let Work { calls, done, charged, .. } = &mut entry.work;
+                self.load.release(*charged, [take(&mut calls[*done].2)]);
             } else if can_share(entry) && weight < JOB_WEIGHT_MIN {
                 next = self
                     .queue
@@ -378,6 +395,9 @@ impl Engine {
         assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
         for (assignment, (done, restart)) in job.assignments.drain(..).zip(job.progress.drain(..)) {
             let Assignment { id, mut work, .. } = assignment;
+            let finished = &work.calls[work.done..work.done + done];
+            self.load.release(work.charged, finished.iter().map(|&(_, _, charge)| charge));
+
             work.done += done;
             if work.done == work.calls.len() {
                 self.remove(id, work);

@@ -1,7 +1,9 @@
 //! Submits many calls of one procedure together, and lets the front end await all their replies.
 
 use super::{
-    CallError, forwarded,
+    CallError,
+    admission::WhenBusy,
+    forwarded,
     router::{AdmissionError, CallRouter},
     single::Reply,
 };
@@ -26,6 +28,15 @@ const REPLY_COPIES: usize = 4;
 
 /// The number that the front end gave to a call, and the call's outcome.
 pub type NumberedOutcome = (u32, Result<Reply, CallError>);
+
+/// The sender of a batch.
+pub struct BatchClient {
+    /// A description for reports about long calls.
+    pub name: String,
+    pub when_busy: WhenBusy,
+    /// See [`ReplySink::is_abandoned`].
+    pub has_gone: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 /// Calls of one procedure. Each is its own transaction, and those that share a key run in order.
 pub struct CallBatch {
@@ -58,16 +69,15 @@ impl CallBatch {
         });
     }
 
-    /// Submits the calls, waiting only if the queue is full. Large replies are charged to `memory`.
-    /// `caller` describes the client in reports about long calls.
+    /// Submits the calls, as fast as the queue has room for them. Large replies are charged to `memory`.
     ///
     /// # Errors
     ///
-    /// Fails if the node is stopping. No call has run in that case.
+    /// Fails if the node is stopping or busy. No call has run in that case.
     pub async fn submit(
         self,
         router: &CallRouter,
-        caller: String,
+        client: BatchClient,
         memory: Reservation,
     ) -> Result<PendingBatch, AdmissionError> {
         if router.is_stopping() {
@@ -85,7 +95,8 @@ impl CallBatch {
             request.use_handles_as_steps();
         }
 
-        let sink = Sink { calls: self.calls.len(), caller, waiting: Mutex::new(Some((replies, sender))) };
+        let when_busy = client.when_busy;
+        let sink = Sink { calls: self.calls.len(), client, waiting: Mutex::new(Some((replies, sender))) };
 
         let batch = Batch {
             sink: Arc::new(sink),
@@ -95,7 +106,7 @@ impl CallBatch {
             shortage: router.shortage(),
         };
 
-        router.submit(batch, RunOn::Executor).await?;
+        router.submit(batch, RunOn::Executor, when_busy).await?;
         Ok(PendingBatch(receiver))
     }
 }
@@ -122,7 +133,7 @@ pub struct Replies {
 /// A sink that collects the replies, and sends them to [`PendingBatch`] once they are complete.
 struct Sink {
     calls: usize,
-    caller: String,
+    client: BatchClient,
     waiting: Mutex<Option<(Replies, oneshot::Sender<Replies>)>>,
 }
 
@@ -157,7 +168,11 @@ impl ReplySink for Sink {
         Ok(replies.memory.try_grow(REPLY_COPIES * bytes)?)
     }
 
+    fn is_abandoned(&self) -> bool {
+        (self.client.has_gone)()
+    }
+
     fn caller(&self) -> String {
-        self.caller.clone()
+        self.client.name.clone()
     }
 }

@@ -162,6 +162,10 @@ impl ReplySink for Sink {
         self.inner.cancellation()
     }
 
+    fn is_abandoned(&self) -> bool {
+        self.inner.is_abandoned()
+    }
+
     fn admit_system_call(&self, handle: i64) -> bool {
         self.inner.admit_system_call(handle)
     }

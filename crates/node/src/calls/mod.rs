@@ -1,6 +1,7 @@
 //! Dispatches procedure calls to the executors.
 //!
 //! - [`router`] routes a client's call to its partitions.
+//! - [`admission`] bounds the time for which calls wait.
 //! - [`system`] calls system procedures on behalf of the server.
 //! - [`single`] runs one client call for a front end that awaits the reply.
 //! - [`batch`] does the same for many calls of one procedure.
@@ -11,6 +12,7 @@
 //! - [`request`] limits and measures the work of SQL and other requests that run alongside calls.
 //! - [`forwarded`] runs a forwarded request exactly once.
 
+pub mod admission;
 pub mod batch;
 pub mod change_control;
 pub mod forwarded;
@@ -51,5 +53,16 @@ impl CallError {
                 )
             }
         }
+    }
+}
+
+/// Awaits `work`, and runs `watcher` for as long as that takes. A client that seems to have disconnected may
+/// still be reading, so abandoning its calls must not end the wait for their outcome.
+pub async fn alongside<T>(work: impl Future<Output = T>, watcher: impl Future<Output = ()>) -> T {
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        outcome = &mut work => outcome,
+        () = watcher => work.await,
     }
 }

@@ -4,19 +4,18 @@
 //! Every front end uses the router, so limits are enforced in one place, before a call reaches the state
 //! machine. It runs on the network threads.
 
+use super::admission::{AdmissionControl, WhenBusy};
 use crate::ports::log_throttle::ThrottledLog;
 use crate::runtime::{
     backpressure::Backpressure,
     executors::{ExecutorStopped, Executors},
-    mailbox::{Input, RunOn},
+    mailbox::RunOn,
 };
 use parking_lot::RwLock;
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
-use tokio::sync::Semaphore;
-use tollgate_config::limits;
 use tollgate_engine::{
     call::{Batch, Call, PartitionId, Target},
     memory_budget::MemoryBudget,
@@ -80,6 +79,7 @@ pub struct CallRouter {
     registry: Arc<SharedRegistry>,
     ring: Arc<Ring>,
     executors: Executors,
+    pub admission: AdmissionControl,
     pub backpressure: Arc<Backpressure>,
     /// The reason writes are currently rejected, if any.
     writes_refused: RwLock<Option<String>>,
@@ -102,6 +102,7 @@ impl CallRouter {
         CallRouter {
             registry,
             ring,
+            admission: AdmissionControl::new(executors.clone()),
             executors,
             backpressure: Arc::default(),
             writes_refused: RwLock::new(None),
@@ -384,11 +385,6 @@ impl CallRouter {
             .map_err(|reason| ParameterError::value(&key.name, position, reason))
     }
 
-    /// Returns the longest time for which a write that is submitted now can wait for a flush.
-    pub fn flush_wait_max(&self) -> std::time::Duration {
-        self.backpressure.delay_max()
-    }
-
     /// Returns whether a client has called a procedure since `time_us`, give or take a millisecond.
     pub(super) fn has_calls_since(&self, time_us: u64) -> bool {
         self.last_call_us.load(Ordering::Relaxed) > time_us
@@ -404,19 +400,28 @@ impl CallRouter {
         }
     }
 
-    /// Submits a batch to the executors. Waits while their queue is full, which applies backpressure to the
-    /// client's socket.
-    pub async fn submit(&self, mut batch: Batch, run_on: RunOn) -> Result<(), AdmissionError> {
+    /// Submits a batch to the executors, subject to [admission control](super::admission).
+    pub async fn submit(
+        &self,
+        mut batch: Batch,
+        run_on: RunOn,
+        mut when_busy: WhenBusy,
+    ) -> Result<(), AdmissionError> {
         self.record_arrival(&batch);
+
+        // Rejecting a request that has partly committed would make its outcome unknown.
+        if super::forwarded::has_committed() {
+            when_busy = WhenBusy::Proceed;
+        }
+
+        let give_up_at = when_busy.give_up_at(self.backpressure.delay_max());
         if self.backpressure.is_active()
             && batch.calls.iter().any(|call| !self.registry.get().get(call.procedure).procedure.read_only)
         {
             // Boxing keeps this rare wait out of the future of every submission.
-            Box::pin(self.backpressure.admit_write()).await;
+            Box::pin(self.admission.wait_until(give_up_at, self.backpressure.admit_write())).await?;
         }
 
-        let permit =
-            self.executors.mailbox().permits.acquire().await.map_err(|_| AdmissionError::Stopping)?;
         if let Some(request) = super::forwarded::current() {
             request.intercept(self, &mut batch);
             if batch.calls.is_empty() {
@@ -424,11 +429,9 @@ impl CallRouter {
             }
         }
 
-        // The permit is returned when the batch leaves the mailbox.
-        permit.forget();
         let mut calls = Submission::new(batch, &self.registry.get(), &self.ring, self.executors.is_tiered());
         calls.needs_executor |= run_on != RunOn::NetThread;
-        Ok(self.executors.put(Input::Calls(calls), run_on)?)
+        self.admission.submit(calls, &self.registry, run_on, when_busy, give_up_at).await
     }
 }
 
@@ -445,5 +448,3 @@ fn resolve_omitted<'a>(
     let value = ParamReader::new(parameters)?.nth(first).transpose()?;
     Ok(value.unwrap_or(RawParam::Omitted))
 }
-
-const _: () = assert!(limits::EXECUTOR_BATCHES_MAX <= Semaphore::MAX_PERMITS);

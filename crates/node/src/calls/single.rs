@@ -2,6 +2,8 @@
 
 use super::{
     CallError,
+    admission::WhenBusy,
+    alongside,
     latency::Latency,
     request::{QueuedWork, RequestContext},
     router::{AdmissionError, CallRouter},
@@ -10,7 +12,7 @@ use crate::runtime::mailbox::RunOn;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicBool, Ordering},
 };
 use tokio::sync::oneshot;
@@ -36,7 +38,11 @@ pub struct SingleCall<'a> {
 }
 
 /// An in-flight call.
-pub struct Pending(oneshot::Receiver<Result<Reply, Failure>>);
+pub struct Pending {
+    reply: oneshot::Receiver<Result<Reply, Failure>>,
+    /// A strong reference would keep the reply channel open after a shutdown.
+    sink: Weak<Sink>,
+}
 
 /// The reply to a successful call.
 pub struct Reply {
@@ -47,13 +53,13 @@ pub struct Reply {
 }
 
 impl SingleCall<'_> {
-    /// Submits the call, waiting only if the executor's queue is full. Its duration is recorded in `latency`.
+    /// Submits the call, waiting for room in the queue if necessary. Its duration is recorded in `latency`.
     pub async fn submit(
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
     ) -> Result<Pending, AdmissionError> {
-        self.prepare(router)?.submit_prepared(router, latency).await
+        self.prepare(router)?.submit_prepared(router, latency, WhenBusy::Wait).await
     }
 
     /// Applies [`CallRouter::prepare`] to the parameters.
@@ -61,13 +67,14 @@ impl SingleCall<'_> {
         Ok(SingleCall { parameters: router.prepare_for(self.procedure, self.parameters)?, ..self })
     }
 
-    /// Like [`SingleCall::submit`], for parameters that have already been prepared.
+    /// Submits a call whose parameters have already been prepared. Its duration is recorded in `latency`.
     pub async fn submit_prepared(
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
+        when_busy: WhenBusy,
     ) -> Result<Pending, AdmissionError> {
-        self.enqueue(router, latency, None).await
+        self.enqueue(router, latency, when_busy, None).await
     }
 
     /// Runs the call on behalf of `request`, whose timeout and cancellation interrupt it.
@@ -83,7 +90,8 @@ impl SingleCall<'_> {
     ) -> Result<Result<Reply, CallError>, SqlError> {
         let queued = QueuedWork::new(request);
         let call = async {
-            let pending = self.prepare(router)?.enqueue(router, latency, Some(queued.clone())).await?;
+            let call = self.prepare(router)?;
+            let pending = call.enqueue(router, latency, WhenBusy::Wait, Some(queued.clone())).await?;
             pending.reply().await
         };
 
@@ -98,6 +106,7 @@ impl SingleCall<'_> {
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
+        when_busy: WhenBusy,
         queued: Option<Arc<QueuedWork>>,
     ) -> Result<Pending, AdmissionError> {
         if router.is_stopping() {
@@ -122,30 +131,48 @@ impl SingleCall<'_> {
         };
 
         let (sender, reply) = oneshot::channel();
-        let sink = Sink {
+        let sink = Arc::new(Sink {
             sender: Mutex::new(Some(sender)),
             is_repeated: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
             latency: latency.clone(),
             queued,
-        };
+        });
+        let pending = Pending { reply, sink: Arc::downgrade(&sink) };
 
         let batch = Batch {
-            sink: Arc::new(sink),
+            sink,
             received_us: clock::stopwatch_us(),
             bytes: Bytes::from(bytes),
             calls: vec![call],
             shortage: router.shortage(),
         };
 
-        router.submit(batch, RunOn::NetThread).await?;
-        Ok(Pending(reply))
+        router.submit(batch, RunOn::NetThread, when_busy).await?;
+        Ok(pending)
     }
 }
 
 impl Pending {
     pub async fn reply(self) -> Result<Reply, CallError> {
         // A sink is dropped without a reply only during shutdown.
-        self.0.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
+        self.reply.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
+    }
+
+    /// Like [`Pending::reply`], but the call no longer starts once `disconnected` has completed.
+    pub async fn reply_while_connected(
+        self,
+        disconnected: impl Future<Output = ()>,
+    ) -> Result<Reply, CallError> {
+        let sink = self.sink.clone();
+        let abandon = async {
+            disconnected.await;
+            if let Some(sink) = sink.upgrade() {
+                sink.is_abandoned.store(true, Ordering::Relaxed);
+            }
+        };
+
+        alongside(self.reply(), abandon).await
     }
 }
 
@@ -153,6 +180,7 @@ impl Pending {
 struct Sink {
     sender: Mutex<Option<oneshot::Sender<Result<Reply, Failure>>>>,
     is_repeated: AtomicBool,
+    is_abandoned: AtomicBool,
     latency: Arc<Latency>,
     queued: Option<Arc<QueuedWork>>,
 }
@@ -178,6 +206,10 @@ impl ReplySink for Sink {
 
     fn cancellation(&self) -> Option<String> {
         self.queued.as_ref()?.start().err().map(|error| error.message)
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
     }
 
     fn on_duplicate(&self, _handle: i64) {

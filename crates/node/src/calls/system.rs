@@ -6,6 +6,7 @@
 
 use super::{
     CallError,
+    admission::WhenBusy,
     request::{self, Admission, RequestContext},
     router::{AdmissionError, CallRouter},
 };
@@ -208,7 +209,9 @@ impl<'a> SystemCalls<'a> {
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let shortage = if self.essential { None } else { router.shortage() };
-        router.submit(Batch { sink, received_us, bytes, calls, shortage }, run_on).await?;
+        // Records are the clients' traffic. Other system calls are what an operator needs under overload.
+        let when_busy = if self.records > 0 { WhenBusy::Wait } else { WhenBusy::Proceed };
+        router.submit(Batch { sink, received_us, bytes, calls, shortage }, run_on, when_busy).await?;
         Ok(Pending { results: receiver, waited: before.elapsed() })
     }
 

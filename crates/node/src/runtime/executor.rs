@@ -79,6 +79,7 @@ pub fn start(
 
     // With more jobs than cores, they would preempt each other while they hold their partitions.
     let active_max = executors.count().min(cores.max(2));
+    engine.share_load(executors.0.load.clone());
     engine.set_parallelism(active_max);
 
     // Each thread in use has its own allocator heap, so the others wait until jobs are stuck.

@@ -16,7 +16,9 @@ use std::{
 };
 use tollgate_engine::{
     call::PartitionId,
+    costs::Costs,
     engine::{Engine, Freshness, Visit},
+    load::Load,
     memory_budget::MemoryBudget,
     partition::{Partition, PartitionState, PositionedSnapshot},
     replies::ReplyBatcher,
@@ -37,6 +39,8 @@ pub(super) struct Shared {
     pub replies: OnceLock<Arc<ReplyBatcher>>,
     count: usize,
     partitions: PartitionId,
+    pub costs: Arc<Costs>,
+    pub load: Arc<Load>,
     pub is_tiered: AtomicBool,
     pub queue_depth: AtomicUsize,
     pub heartbeat: AtomicBool,
@@ -72,6 +76,8 @@ impl Executors {
             replies: OnceLock::new(),
             count,
             partitions,
+            costs: Arc::default(),
+            load: Arc::new(Load::new(partitions)),
             is_tiered: AtomicBool::new(false),
             queue_depth: AtomicUsize::new(0),
             heartbeat: AtomicBool::new(false),
@@ -92,6 +98,16 @@ impl Executors {
     /// Returns the total number of partitions.
     pub fn partitions(&self) -> PartitionId {
         self.0.partitions
+    }
+
+    /// Returns the measured time of each procedure.
+    pub fn costs(&self) -> &Costs {
+        &self.0.costs
+    }
+
+    /// Returns the predicted time of the unfinished calls.
+    pub(crate) fn load(&self) -> &Load {
+        &self.0.load
     }
 
     /// Returns the approximate number of waiting calls.

@@ -63,8 +63,10 @@ thread_local! {
 pub(crate) struct Mailbox {
     pub(super) inputs: SegQueue<Input>,
     pub(super) notifications: SegQueue<LogNotification>,
-    /// Queue capacity, with one permit per batch. The scheduler withholds permits while the engine is full.
+    /// One permit per batch. The scheduler withholds them while the queue is at its memory limit.
     pub(crate) permits: Semaphore,
+    /// Signals that a job has ended which may have been most of the load.
+    pub(crate) slow_job_ended: Notify,
     /// Whether an executor should check for work. It stays set until one does, so no wake-up is lost.
     is_signaled: Mutex<bool>,
     executors: Condvar,
@@ -85,6 +87,7 @@ impl Mailbox {
             inputs: SegQueue::new(),
             notifications: SegQueue::new(),
             permits: Semaphore::new(limits::EXECUTOR_BATCHES_MAX),
+            slow_job_ended: Notify::new(),
             is_signaled: Mutex::new(false),
             executors: Condvar::new(),
             reserve: Condvar::new(),

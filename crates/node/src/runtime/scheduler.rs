@@ -34,6 +34,10 @@ const BACKLOG_DELAY_US: u64 = 5_000;
 /// The number of rounds over which a backlog is spread.
 const ROUNDS_PER_BACKLOG: usize = 4;
 
+/// The duration from which the end of a job wakes the callers that wait for room. The queue could otherwise
+/// stay empty until they poll.
+const SLOW_JOB_US: u64 = 5_000;
+
 /// The jobs that a thread is willing to take.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobFilter {
@@ -123,9 +127,10 @@ impl Scheduler {
     ) -> Result<(Option<Lease>, bool), FatalError> {
         // Log events come first, so that the job and new calls are checked against the current epoch.
         self.handle_notifications(mailbox)?;
+        let mut ended = None;
         if let Some(Lease { index, job }) = finished {
-            debug_assert!(self.running[index].is_some(), "the job was not leased");
-            self.running[index] = None;
+            ended = self.running[index].take();
+            debug_assert!(ended.is_some(), "the job was not leased");
             self.finish(job);
         }
 
@@ -136,11 +141,15 @@ impl Scheduler {
             }
         }
 
-        if self.permits_to_release > 0 && !self.is_overloaded() {
+        if self.permits_to_release > 0 && !self.engine.is_full() {
             mailbox.permits.add_permits(std::mem::take(&mut self.permits_to_release));
         }
 
         let now_us = clock::stopwatch_us();
+        if ended.is_some_and(|job| now_us >= job.started_us + SLOW_JOB_US) {
+            mailbox.slow_job_ended.notify_waiters();
+        }
+
         let lease = self.next_job(filter, now_us);
 
         // The thread of a quick job will be back soon, so rounds and waiting calls can be left to it.
@@ -157,13 +166,6 @@ impl Scheduler {
         // Go idle only after memory has been measured since the last change.
         mailbox.set_idle(self.quiet_ticks > MEMORY_TICKS);
         Ok((lease, self.can_start_job(now_us) && self.needs_executor(running, quick)))
-    }
-
-    /// Returns whether to withhold queue permits. Once every executor has a full job waiting, a longer queue
-    /// only adds latency, unless the waiting calls are held up by a long call.
-    fn is_overloaded(&self) -> bool {
-        let has_backlog = self.engine.waiting_weight() > JOB_CALLS_MAX * self.active_max;
-        self.engine.is_full() || has_backlog && self.engine.long_partitions().is_empty()
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -273,6 +275,7 @@ impl Scheduler {
                 let job = self.engine.new_job().timed(clock::stopwatch_ns, short_procedures.clone());
                 let job = job.with_log_budget(self.context.executors.0.log_budget.clone());
                 let job = job.with_memory_budget(self.context.executors.0.memory_budget.clone());
+                let job = job.with_costs(self.context.executors.0.costs.clone());
                 watchdog.watch(job.running());
                 Box::new(job)
             });

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use tollgate_cluster::consensus::Outage;
 use tollgate_node::{
     background::WorkStatus,
-    calls::router::CallRouter,
+    calls::{admission::AdmissionStatus, router::CallRouter},
     peers::cluster::Cluster,
     runtime::{
         clock_monitor::{ClockMonitor, ClockStatus},
@@ -50,6 +50,7 @@ pub struct ServiceStatus {
     pub memory_warning: Option<String>,
     /// Calls that have blocked their partitions for at least a second.
     pub long_calls: Vec<LongCall>,
+    pub admission: AdmissionStatus,
     pub clock: ClockStatus,
     pub scrub: ScrubStatus,
     /// Whether the database is a restored copy that sends nothing to the outside yet.
@@ -71,8 +72,8 @@ pub enum ServiceState {
     Ok,
     /// An operator has paused writes.
     Paused,
-    /// The node has a fault: for example, it rejects writes, cannot interrupt a call, is disconnected or
-    /// lagging, has failing background work, or awaits promotion.
+    /// The node has a fault: for example, it rejects writes, cannot interrupt a call, is overloaded,
+    /// disconnected or lagging, has failing background work, or awaits promotion.
     Degraded,
     Stopping,
 }
@@ -103,6 +104,7 @@ impl ServiceStatus {
             matches!(outage, None | Some(Outage::WritesRejected | Outage::WrongTime | Outage::Paused))
                 && cluster.is_none_or(Cluster::is_ready);
         let long_calls = monitor.watchdog.long_calls();
+        let admission = monitor.router.admission.status();
         let clock = monitor.clock.status();
         let scrub = monitor.board.scrub.lock().status.clone();
 
@@ -118,6 +120,7 @@ impl ServiceStatus {
             || refused.is_some()
             || clock.warning().is_some()
             || long_calls.iter().any(|call| call.cannot_be_ended)
+            || admission.overload.is_some()
             || progress_problem.is_some()
             || scrub.corruption.is_some()
             || matches!(outage, Some(Outage::WritesRejected | Outage::WrongTime))
@@ -159,6 +162,7 @@ impl ServiceStatus {
             bulk_write_bytes: budget.bulk_bytes(),
             memory_warning,
             long_calls,
+            admission,
             clock,
             scrub,
             awaits_promotion,
