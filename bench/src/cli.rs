@@ -105,6 +105,14 @@ pub(crate) enum Command {
     },
     /// Measure compiling and deploying 1,000 rules under load
     Deployment(TollgateArgs),
+    /// Measure decisions, latency and recovery at twice a node's capacity
+    Overload {
+        /// Duration of the overload
+        #[arg(long, default_value_t = 15.0)]
+        seconds: f64,
+        #[command(flatten)]
+        tollgate: TollgateArgs,
+    },
     /// Measure latency during backtests and bulk imports, and the delay of asynchronous rules
     #[command(alias = "noon")]
     Lifecycle {

@@ -21,6 +21,7 @@ mod machine;
 #[cfg(test)]
 mod mock;
 mod node;
+mod overload;
 mod permissions;
 mod policy_harness;
 mod report;
@@ -125,6 +126,7 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
         }
         Command::Decisions { calls } => report::decisions(samples, &decisions::run(*calls)?),
         Command::Deployment(tollgate) => deployment::run(&tollgate.options(), samples)?,
+        Command::Overload { seconds, tollgate } => overload::run(*seconds, &tollgate.options(), samples)?,
         Command::Permissions => permissions::run(samples)?,
         Command::Windows { events, calls } => report::windows(samples, &windows::run(*events, *calls)?),
         Command::Lifecycle { events, tollgate } => {
