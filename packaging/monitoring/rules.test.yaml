@@ -97,6 +97,24 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_overload_rejections_total{job="tollgate",instance="n1"}'
+        values: 0x9 100+100x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateOverloaded",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_overloaded{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateAtCapacity",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_memory_used_bytes{job="tollgate",instance="n1"}'
         values: 80x9 95x20
       - series: 'tollgate_memory_limit_bytes{job="tollgate",instance="n1"}'

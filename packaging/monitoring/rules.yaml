@@ -96,6 +96,24 @@ groups:
             Run `tollgate status` to see the reason. Add memory or disk space, or free some by deleting rows,
             shortening a TTL or dropping a table.
           runbook: "docs/operations/runbooks.md#tollgatewritesrefused"
+      - alert: TollgateOverloaded
+        expr: rate(tollgate_overload_rejections_total[2m]) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is rejecting calls because it is overloaded."
+          description: >-
+            Calls arrive faster than they run. Roll back a slow rule, reduce the load or add CPUs.
+          runbook: "docs/operations/runbooks.md#tollgateoverloaded"
+      - alert: TollgateAtCapacity
+        expr: tollgate_overloaded == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has had no spare capacity for 15 minutes."
+          description: >-
+            Clients and imports are being slowed down. Unless a bulk load is running, look for a slow rule or add CPUs.
+          runbook: "docs/operations/runbooks.md#tollgateatcapacity"
       - alert: TollgateMemoryShort
         expr: tollgate_memory_used_bytes / tollgate_memory_limit_bytes > 0.9
         for: 5m
