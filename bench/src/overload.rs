@@ -23,10 +23,10 @@ use anyhow::{Result, bail, ensure};
 use serde_json::json;
 use std::net::TcpStream;
 
-/// The policy is made slow enough that [`CONNECTIONS`] can hold a second of work. Otherwise the load
+/// The policy is made slow enough that [`CONNECTIONS_MAX`] can hold a second of work. Otherwise the load
 /// generator would limit the queue, instead of the node.
 const CAPACITY_MAX: f64 = 900.0;
-const CONNECTIONS: usize = 900;
+const CONNECTIONS_MAX: usize = 900;
 /// The number of connections that saturate the node without overloading it.
 const PEAK_CONNECTIONS: usize = 32;
 const CARDS: u32 = 8;
@@ -48,8 +48,11 @@ pub(crate) fn run(seconds: f64, options: &Options, samples: &mut Samples) -> Res
     let capacity = calibrate(&node)?;
     samples.record_values(&[("peak decisions per second", capacity)]);
 
+    // The first phase must use every connection, because the node closes those that never send a request.
+    let connections = ((capacity / 2.0 * PHASE_SECONDS) as usize).clamp(1, CONNECTIONS_MAX);
+
     for (column, deadline_ms) in [("No deadline", None), ("Deadline of 100 ms", Some(100))] {
-        let mut clients = Clients::connect(&node, CONNECTIONS, deadline_ms)?;
+        let mut clients = Clients::connect(&node, connections, deadline_ms)?;
         let normal = clients.offer(capacity / 2.0, PHASE_SECONDS)?;
         let overload = clients.offer(2.0 * capacity, seconds)?;
         let after = clients.offer(capacity / 2.0, PHASE_SECONDS)?;
