@@ -48,7 +48,7 @@ fn run_original(outside: &Path) -> i64 {
 fn restore(server: &Server, outside: &Path, options: &[&str]) {
     let mut command = server.command(&["restore", "--data-dir", "data"]);
     let output = programs::run(command.arg(outside.join("backup")).args(options));
-    assert!(output.contains("run `tollgate promote`"), "{output}");
+    assert!(output.contains("the copy waits to be promoted"), "{output}");
 }
 
 fn files(outside: &Path) -> Vec<(PathBuf, Vec<u8>)> {
