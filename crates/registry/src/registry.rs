@@ -1027,23 +1027,26 @@ impl Registry {
     pub fn warnings(&self) -> Vec<String> {
         let missing =
             self.catalog.procedures.iter().filter_map(|declared| self.unavailable_reason(&declared.name));
-        let procedures = self.procedures.iter().filter(|registered| registered.origin == Origin::Sql);
-        let unmasked = procedures.flat_map(|RegisteredProcedure { procedure, .. }| {
-            let copies = procedure
-                .unmasked_columns
-                .iter()
-                .map(|column| tollgate_procedures::sql::unmasked_copy(column));
-            copies.map(|copy| format!("procedure {}: {copy}", procedure.name))
-        });
-
         self.warnings
             .iter()
             .cloned()
             .chain(missing)
-            .chain(unmasked)
             .chain(self.call_warnings())
             .chain(tollgate_procedures::sql::view_warnings(&self.catalog))
             .collect()
+    }
+
+    /// Returns a warning for each column in which a stored procedure puts personal values unmasked.
+    pub fn unmasked_copies(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for registered in self.procedures.iter().filter(|registered| registered.origin == Origin::Sql) {
+            for column in &registered.procedure.unmasked_columns {
+                let copy = tollgate_procedures::sql::unmasked_copy(column);
+                warnings.push(format!("procedure {}: {copy}", registered.procedure.name));
+            }
+        }
+
+        warnings
     }
 
     /// Returns the compiler warnings for the stored packs. Each line names its pack.

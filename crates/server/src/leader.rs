@@ -196,6 +196,10 @@ impl LeaderTasks {
             tracing::warn!("{warning}");
         }
 
+        for warning in core.router.registry().unmasked_copies() {
+            tracing::warn!("{warning}");
+        }
+
         self.schemas.invalidate();
         self.activate_config(leader_epoch).await?;
         self.tolerate(
