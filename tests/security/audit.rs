@@ -172,7 +172,7 @@ fn calls_are_audited_by_the_personal_columns_that_they_use() {
     run_sql(
         &server,
         "CREATE TABLE people (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40) PERSONAL);
-         CREATE TABLE copies (text VARCHAR(40));
+         CREATE TABLE copies (text VARCHAR(40) PERSONAL);
          CREATE PROCEDURE ids AS SELECT id FROM people;
          CREATE PROCEDURE leak AS INSERT INTO copies SELECT email FROM people WHERE id = ?;
          CREATE PROCEDURE contacts() LANGUAGE plpgsql AS $$
