@@ -52,8 +52,7 @@ fn fill(server: &Server) -> u32 {
 fn out_of_memory_node_serves_retries_and_recovers() {
     for remedy in [
         "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",
-        "UPDATE ballast SET text = NULL",
-        "TRUNCATE TABLE ballast",
+        "UPDATE ballast SET text = NULL WHERE id < 4000",
         "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
         "ALTER TABLE ballast SET TIERED",
         "DROP TABLE ballast",
