@@ -30,6 +30,7 @@ use tollgate_protocol::kafka::{
     records::{Batch, BatchWriter, Batches, Compression, NewRecord},
 };
 use tollgate_schema::value::Value;
+use tollgate_sys::clock;
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION: i16 = 12;
@@ -92,10 +93,10 @@ fn batches(partition: &PartitionData) -> Vec<Batch> {
     Batches::new(Bytes::from(partition.records.0.concat())).map(|batch| batch.expect("valid batch")).collect()
 }
 
-/// Returns a batch with a timestamp that is older than any retention.
-fn invalid_recharge() -> Bytes {
+/// Returns a batch with one record that cannot be decoded.
+fn invalid_recharge(timestamp_ms: i64) -> Bytes {
     let mut writer = BatchWriter::new();
-    writer.push(&NewRecord { timestamp_ms: 1, value: Some(b"no number,1,1"), ..NewRecord::default() });
+    writer.push(&NewRecord { timestamp_ms, value: Some(b"no number,1,1"), ..NewRecord::default() });
     writer.finish(Compression::None, None).unwrap().to_vec().into()
 }
 
@@ -112,7 +113,8 @@ fn dead_letter_wakes_waiting_fetch() {
     let start = wait::now();
     reader.socket.write_all(&long_poll).expect("the write succeeds");
 
-    let response = producer.produce("RECHARGE", 2, invalid_recharge());
+    // This timestamp is older than any retention.
+    let response = producer.produce("RECHARGE", 2, invalid_recharge(1));
     assert_eq!(response.error, ErrorCode::None);
 
     let response = reader.receive(fetch("", 0, 0).api(), FETCH_VERSION).expect("the server responds");
@@ -135,7 +137,9 @@ fn drop_topic_deletes_records_and_dead_letters() {
     let mut server = Server::start();
     let topics = "CREATE OPAQUE PARTITIONED TOPIC plain; CREATE TOPIC calls EXECUTE PROCEDURE RechargeCard";
     let produce = |server: &Server, topic| {
-        KafkaClient::connect(server).produce(topic, 0, invalid_recharge()).base_offset
+        // Retention would delete an old record, with or without the drop.
+        let batch = invalid_recharge(clock::wall_us() / 1000);
+        KafkaClient::connect(server).produce(topic, 0, batch).base_offset
     };
     let first = |server: &Server, topic| {
         let response = KafkaClient::connect(server).request(FETCH_VERSION, &fetch(topic, 1, 0));
