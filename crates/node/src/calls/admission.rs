@@ -55,8 +55,8 @@ pub enum WhenBusy {
     Wait,
     /// Like `Wait`, but fail if no call has been queued by this time.
     WaitUntil(Instant),
-    /// Queue the calls anyway. This is for administration and the server's own work, which must succeed under
-    /// overload.
+    /// Queue the calls regardless of the wait. Administrative requests and background work use this, because
+    /// they must succeed under overload.
     Proceed,
 }
 
