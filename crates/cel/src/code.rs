@@ -255,8 +255,6 @@ pub struct Code {
     pub(crate) scan_limit: Option<u32>,
     /// The field with the event time, if the windows of a late event also cover later rows.
     pub(crate) late_time_field: Option<u16>,
-    /// The actions of the rows that an aggregate may skip if a lookup fails.
-    pub(crate) rejections: Vec<String>,
 }
 
 impl Code {

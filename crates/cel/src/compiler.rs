@@ -13,7 +13,6 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_models::{InputKind, Scorer};
-use tollgate_schema::catalog::TableId;
 
 /// The ID of an expression in a [`Program`]. IDs are assigned in compilation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -159,28 +158,9 @@ impl Compiler<'_> {
         self.checker.builder.code.late_time_field = Some(time_field as u16);
     }
 
-    /// Leaves an aggregate over `table` without a value if a lookup fails for one of its rows, provided that
-    /// a condition needs the same lookup for the event itself. By default, it skips the row. Events record
-    /// their action in `action_column`. Call this before compiling anything.
-    pub fn guard_past_lookups(&mut self, table: TableId, action_column: usize) {
-        self.checker.action_column = Some((table, action_column));
-    }
-
-    /// Sets the actions of the events that a [guarded aggregate](Compiler::guard_past_lookups) may skip.
-    pub fn set_rejections(&mut self, actions: Vec<String>) {
-        self.checker.builder.code.rejections = actions;
-    }
-
     /// Builds the program, including its query plan and rule index.
     pub fn finish(self) -> Program {
-        let mut code = self.checker.builder.code;
-        let conditions = self.expressions.iter().filter_map(|expression| match expression {
-            Expression::Condition { node, .. } => Some(*node),
-            Expression::Value(_) | Expression::Template(_) => None,
-        });
-        code.mark_complete_tables(conditions);
-
-        Program::new(code, self.checker.texts, self.expressions)
+        Program::new(self.checker.builder.code, self.checker.texts, self.expressions)
     }
 
     fn add(&mut self, expression: Expression) -> ExpressionId {

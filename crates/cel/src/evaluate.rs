@@ -26,8 +26,6 @@ pub enum NoValue {
     /// An event field, or a value derived from the event, is missing. This propagates to all dependent
     /// expressions.
     Event,
-    /// A lookup fails for a row of an aggregate. Like an overflow, this is not hidden by `given`.
-    Unlisted,
     /// An aggregate needs more rows than the scan limit allows. This propagates like an overflow.
     ScanLimit,
     /// A number overflows its type. This propagates to all dependent expressions, whichever row caused it.
@@ -209,7 +207,7 @@ impl<'a> Scope<'a> {
             Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
             // Propagate the overflow. If it counted as a missing value, a huge total would make `given(total)
             // && total > 1000` false.
-            Err(overflow) if overflow >= NoValue::Unlisted => Err(overflow),
+            Err(overflow) if overflow.is_overflow() => Err(overflow),
             other => Ok(other.is_ok()),
         }
     }

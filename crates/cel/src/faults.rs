@@ -8,7 +8,7 @@ use crate::{
     Observations, Program, budget,
     code::{Dependency, Node, NodeId, reachable},
     compiler::ExpressionId,
-    evaluate::{NoValue, Scope},
+    evaluate::Scope,
     scalar::Scalar,
     signatures::{Family, Function},
     syntax::Operator,
@@ -48,7 +48,7 @@ pub fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// The part of an event, or of an earlier one, that keeps an expression from having a value.
+/// The part of an event that keeps an expression from having a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("{name} is missing")]
@@ -56,9 +56,6 @@ pub enum Fault {
     /// The operation with this source text is undefined for the event's values.
     #[error("{0} has no value")]
     Undefined(String),
-    /// The aggregate with this source text would be incomplete.
-    #[error("a lookup fails for an earlier event in {0}")]
-    Unlisted(String),
 }
 
 impl Program {
@@ -100,18 +97,12 @@ impl Analysis<'_> {
         let code = self.scope.code;
         match *code.node(id) {
             Node::Variable(field) => self.missing_field(field.into()),
-            Node::Observed(_) if self.scope.scalar(id) == Err(NoValue::Unlisted) => {
-                Some(Fault::Unlisted(self.program.source_text(code.info(id).origin)))
-            }
             Node::Observed(query) => self.fault(code.queries[usize::from(query)], wanted),
             Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => self.missing_key(entity),
             Node::Aggregate(index) => self.aggregate_fault(id, code.aggregates[index as usize].entity),
             // Only some models need all of their inputs, and this one has no score without them.
             Node::Score(model) => {
                 self.first_fault(code.models[model as usize].inputs.iter().map(|input| input.node), None)
-            }
-            Node::Given(operand) if self.scope.scalar(id) == Err(NoValue::Unlisted) => {
-                self.fault(operand, None)
             }
             Node::Given(_) => None,
             Node::Not(operand) => self.fault(operand, wanted.map(|wanted| !wanted)),

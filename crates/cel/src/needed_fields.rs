@@ -16,17 +16,8 @@ enum Input {
     Field(usize),
     /// A column of the innermost history row.
     Column(ColumnLocation),
-    /// The result of a lookup for the event itself.
-    OwnLookup(NodeId),
-    PastLookup(PastLookup),
-}
-
-/// A lookup whose key comes from a history row.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PastLookup {
-    pub(crate) node: NodeId,
-    /// Whether its failure can leave the aggregate unknown.
-    pub(crate) is_guarded: bool,
+    /// The result of a lookup whose key comes from a history row.
+    PastLookup(NodeId),
 }
 
 impl Input {
@@ -34,16 +25,6 @@ impl Input {
         match *self {
             Input::Field(field) => Some(field),
             _ => None,
-        }
-    }
-
-    /// Returns the input as it is outside a guard, which knows the action of the innermost row only.
-    fn guarded(self, code: &Code) -> Input {
-        match self {
-            Input::PastLookup(PastLookup { node, .. }) => {
-                Input::PastLookup(PastLookup { node, is_guarded: code.info(node).levels == 1 })
-            }
-            other => other,
         }
     }
 }
@@ -107,40 +88,30 @@ impl Program {
 
         code.ids().filter(loses_rows).map(|id| self.source_text(code.info(id).origin)).collect()
     }
-}
 
-/// Returns the lookups for the event itself that `conditions` make without `given` or `coalesce`.
-pub(crate) fn own_lookups(code: &Code, conditions: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
-    // Most programs have no lookup, and some are compiled for every request.
-    if code.ids().all(|id| code.lookup_table(id).is_none()) {
-        return BTreeSet::new();
-    }
+    /// Returns the source text of each lookup that an aggregate makes for its rows without `given` or
+    /// `coalesce`. The aggregate skips the rows whose key is not in the file.
+    pub fn lookups_losing_rows(&self) -> BTreeSet<String> {
+        let code = self.code();
+        let all = all_needs(code, &[]);
+        let mut lookups = BTreeSet::new();
 
-    let all = all_needs(code, &[]);
-    let needed = conditions.flat_map(|condition| &all[condition.0 as usize].needed);
-    needed.filter_map(|input| if let Input::OwnLookup(node) = input { Some(*node) } else { None }).collect()
-}
-
-/// Returns the lookups that aggregates make for their rows without `given` or `coalesce`.
-pub(crate) fn past_lookups(code: &Code) -> BTreeSet<PastLookup> {
-    let all = all_needs(code, &[]);
-    let mut lookups = BTreeSet::new();
-
-    for aggregate in &code.aggregates {
-        // A row reaches each part only if the filters before it were true.
-        let mut present = Inputs::new();
-        aggregate.visit_row_parts(|part| {
-            let needs = &all[part.0 as usize];
-            for input in needs.needed.difference(&present) {
-                if let Input::PastLookup(lookup) = input {
-                    lookups.insert(*lookup);
+        for aggregate in &code.aggregates {
+            // A row reaches each part only if the filters before it were true.
+            let mut present = Inputs::new();
+            aggregate.visit_row_parts(|part| {
+                let needs = &all[part.0 as usize];
+                for input in needs.needed.difference(&present) {
+                    if let Input::PastLookup(lookup) = *input {
+                        lookups.insert(self.source_text(code.info(lookup).origin));
+                    }
                 }
-            }
-            present.extend(&needs.present_if_true);
-        });
-    }
+                present.extend(&needs.present_if_true);
+            });
+        }
 
-    lookups
+        lookups
+    }
 }
 
 /// Returns the needs of each node. `keys` may be empty if fields do not matter.
@@ -165,20 +136,11 @@ fn needs_of(code: &Code, id: NodeId, keys: &[usize], earlier: &[Needs]) -> Needs
         Node::Column { level: 0, location, .. } => needs.needed = Inputs::from([Input::Column(location)]),
         Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } => needs.needed.extend(key(entity)),
         Node::Aggregate(index) => {
-            needs.needed.retain(|input| matches!(input, Input::Field(_) | Input::OwnLookup(_)));
+            needs.needed.retain(|input| matches!(input, Input::Field(_)));
             needs.needed.extend(key(code.aggregates[index as usize].entity));
         }
-        Node::Call(Function::Lookup, _) => {
-            let past = Input::PastLookup(PastLookup { node: id, is_guarded: false });
-            needs.needed.insert(if code.info(id).levels == 0 { Input::OwnLookup(id) } else { past });
-        }
-        // The second argument, the row's action, is not part of the value.
-        Node::Call(Function::Guard, ref arguments) => {
-            let operand = of(arguments[0]);
-            let guarded = |inputs: &Inputs| inputs.iter().map(|input| input.guarded(code)).collect();
-            needs.needed = guarded(&operand.needed);
-            needs.present_if_true = guarded(&operand.present_if_true);
-            needs.present_if_false = guarded(&operand.present_if_false);
+        Node::Call(Function::Lookup, _) if code.info(id).levels > 0 => {
+            needs.needed.insert(Input::PastLookup(id));
         }
         Node::Observed(query) => return of(code.queries[usize::from(query)]).clone(),
         Node::Known(entity) => needs.present_if_true = key(entity),

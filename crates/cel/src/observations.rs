@@ -29,7 +29,6 @@ const PRESENT: u8 = 1;
 /// The tag for an overflow. Tag 2 (`PRESENT + 1`) encodes `true`.
 const OVERFLOW: u8 = 3;
 const SCAN_LIMIT: u8 = 4;
-const UNLISTED: u8 = 5;
 
 impl Observations {
     /// Returns whether any query exceeded the scan limit.
@@ -45,7 +44,6 @@ impl Observations {
                 Observed::Missing => bytes.push(MISSING),
                 Observed::Overflow => bytes.push(OVERFLOW),
                 Observed::ScanLimit => bytes.push(SCAN_LIMIT),
-                Observed::Unlisted => bytes.push(UNLISTED),
                 // A boolean is encoded in the tag byte.
                 Observed::Bool(boolean) => bytes.push(PRESENT + u8::from(*boolean)),
                 Observed::Integer(number) => write_integer(*number, bytes),
@@ -152,7 +150,6 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
         MISSING => return Some(Observed::Missing),
         OVERFLOW => return Some(Observed::Overflow),
         SCAN_LIMIT => return Some(Observed::ScanLimit),
-        UNLISTED => return Some(Observed::Unlisted),
         _ => {}
     }
 

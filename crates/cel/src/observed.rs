@@ -15,8 +15,6 @@ pub enum Observed {
     Overflow,
     /// The query, or one that it depends on, exceeded the scan limit.
     ScanLimit,
-    /// A lookup failed for a row of a sum.
-    Unlisted,
     Bool(bool),
     /// An integer, or a timestamp or duration in microseconds.
     Integer(i64),
@@ -39,7 +37,6 @@ impl Observed {
         match self {
             Observed::Overflow => NoValue::Overflow,
             Observed::ScanLimit => NoValue::ScanLimit,
-            Observed::Unlisted => NoValue::Unlisted,
             _ => NoValue::Event,
         }
     }
@@ -48,9 +45,7 @@ impl Observed {
     #[inline]
     pub fn scalar(&self, kind: Kind) -> Option<Scalar<'_>> {
         Some(match (self, kind) {
-            (Observed::Missing | Observed::Overflow | Observed::ScanLimit | Observed::Unlisted, _) => {
-                return None;
-            }
+            (Observed::Missing | Observed::Overflow | Observed::ScanLimit, _) => return None,
             (Observed::Bool(boolean), _) => Scalar::Bool(*boolean),
             (Observed::Integer(micros), Kind::Time) => Scalar::Time(*micros),
             (Observed::Integer(micros), Kind::Duration) => Scalar::Duration(*micros),
@@ -86,7 +81,6 @@ impl From<NoValue> for Observed {
     fn from(no_value: NoValue) -> Observed {
         match no_value {
             NoValue::Row | NoValue::Event => Observed::Missing,
-            NoValue::Unlisted => Observed::Unlisted,
             NoValue::ScanLimit => Observed::ScanLimit,
             NoValue::Overflow => Observed::Overflow,
         }

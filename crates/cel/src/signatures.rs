@@ -12,7 +12,6 @@ pub(crate) enum Family {
     Keys,
     Powers,
     Geo,
-    PastLookups,
 }
 
 /// The type of a function parameter.
@@ -60,7 +59,6 @@ macro_rules! functions {
             Truncate,
             JoinKey,
             Lookup,
-            Guard,
             $($($function,)*)*
         }
 
@@ -79,7 +77,6 @@ macro_rules! functions {
                 match self {
                     $($(Function::$function)|* => Family::$family,)*
                     Function::JoinKey | Function::Lookup => Family::Keys,
-                    Function::Guard => Family::PastLookups,
                     _ => Family::Numbers,
                 }
             }

@@ -13,7 +13,6 @@ use crate::{
     observed::Observed,
     scalar::Kind,
     scan::HistoryScan,
-    signatures::Function,
 };
 use ring::digest::{self, SHA256};
 use rustc_hash::FxHashMap;
@@ -494,7 +493,6 @@ impl<'a> Signatures<'a> {
             Node::Compare(operator, ..)
             | Node::CompareIntegers(operator, ..)
             | Node::Arithmetic(operator, ..) => operator,
-            Node::Call(Function::Guard, _) => &code.rejections,
             Node::Call(function, _) => function,
             Node::Resource(resource) => &code.resources[usize::from(*resource)],
             _ => return None,

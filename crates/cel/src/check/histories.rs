@@ -15,10 +15,10 @@ use tollgate_schema::{duration, row::Slot, suggest::did_you_mean};
 /// A history method chain that has not yet been reduced to a scalar.
 #[derive(Clone, Debug)]
 pub(crate) struct Rows {
-    pub(super) entity: usize,
-    pub(super) history: usize,
+    entity: usize,
+    history: usize,
     windows: Vec<Window>,
-    pub(super) steps: Vec<Step>,
+    steps: Vec<Step>,
     pub(super) element: Option<NodeId>,
     is_distinct: bool,
 }
@@ -281,9 +281,7 @@ impl Checker<'_> {
         }
     }
 
-    fn aggregate(&mut self, mut rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
-        self.guard_lookups(&mut rows, span)?;
-
+    fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
         let time_offset = self.time_offset(&rows, span)?;
         let aggregate = Aggregate {
             entity: rows.entity as u16,

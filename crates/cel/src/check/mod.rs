@@ -6,7 +6,6 @@ mod histories;
 mod models;
 mod names;
 mod operators;
-mod past_lookups;
 mod special_forms;
 
 #[cfg(test)]
@@ -28,7 +27,6 @@ use crate::{
 use functions::PATTERNS_BYTES_MAX;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_schema::catalog::TableId;
 
 type Checked<T> = Result<T, ExpressionError>;
 
@@ -75,8 +73,6 @@ struct Definition {
 #[derive(Debug)]
 pub(crate) struct Checker<'a> {
     names: Names<'a>,
-    /// See [`Compiler::guard_past_lookups`](crate::Compiler::guard_past_lookups).
-    pub(crate) action_column: Option<(TableId, usize)>,
     pub(crate) builder: CodeBuilder,
     pub(crate) texts: Vec<Arc<str>>,
     definitions: Vec<Definition>,
@@ -108,7 +104,6 @@ impl<'a> Checker<'a> {
     pub(crate) fn new(names: Names<'a>) -> Checker<'a> {
         Checker {
             names,
-            action_column: None,
             builder: CodeBuilder::default(),
             texts: Vec::new(),
             definitions: Vec::new(),

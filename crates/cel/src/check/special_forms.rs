@@ -104,6 +104,6 @@ impl Checker<'_> {
         }
 
         // Truncate the error because it may quote an arbitrarily long cell.
-        LookupTable::read(file, text, key_kind, column).map_err(|error| format!("{file}: {error:.300}"))
+        LookupTable::read(text, key_kind, column).map_err(|error| format!("{file}: {error:.300}"))
     }
 }

@@ -6,7 +6,6 @@ mod identifiers;
 mod keys;
 mod normal_forms;
 mod numbers;
-mod past_lookups;
 mod strings;
 mod times;
 
@@ -32,7 +31,6 @@ impl Function {
             Family::Keys => keys::call(self, &arguments),
             Family::Powers => numbers::power(self, &arguments),
             Family::Geo => geo::call(self, &arguments),
-            Family::PastLookups => past_lookups::call(&arguments),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{operations::Harness, *};
 use serde_json::json;
-use tollgate_rules::deploy::change_warnings;
 
 const SCHEMA: &str = "
     CREATE TABLE pays (card VARCHAR(9) NOT NULL, cents BIGINT, currency VARCHAR(3), device VARCHAR(9),
@@ -114,128 +113,48 @@ fn given_and_coalesce_protect_only_what_they_enclose() {
     }
 }
 
-/// Returns a pack with these rates, whose limit adds `sum` over the device's payments. In it, `#` stands for
-/// a converted payment.
-fn converting(rates: &str, sum: &str) -> PackDef {
-    let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
-    let mut pack = pack("", &format!("{CONVERTED} + {sum} > 5000"), "action = 'REJECT'");
-    pack.files[1].1 = format!("currency,euros\n{rates}");
-    pack.files[2].1 = with_action();
-    pack
-}
-
-fn with_action() -> String {
-    SCHEMA.replace("euros DECIMAL DEFAULT 0", "action VARCHAR(9)")
-}
-
 #[test]
-fn sum_does_not_skip_an_accepted_event_whose_lookup_fails() {
-    let send = |harness: &mut Harness, cents, currency, device| {
-        pay(harness, "a", Some(cents), [Some(currency), Some(device)])
-    };
-
-    // A long history is summed by running totals or a summary.
-    for (sum, earlier) in [
-        ("handset.pays.within('1d').sum(p, #)", 1),
-        ("handset.pays.within('1d').sum(p, #)", 600),
-        ("coalesce(handset.pays.within('1d').sum(p, #), 0)", 1),
-        ("handset.pays.within('1d').map(p, #).filter(v, v > 0).sum()", 1),
-        ("handset.pays.within('1d').filter(p, p.card == card && # > 0).sum(p, #)", 600),
-    ] {
-        let mut harness = Harness::new(&converting("EUR,1\nCHF,1\n", sum));
-        for device in ["francs", "others"].repeat(earlier) {
-            assert_eq!(send(&mut harness, 1, "EUR", device), "APPROVE []");
-        }
-        assert_eq!(send(&mut harness, 3_000, "CHF", "francs"), "APPROVE []");
-        assert!(send(&mut harness, 1, "XXX", "others").starts_with("REJECT"));
-
-        harness.deploy(&converting("EUR,1\n", sum));
-        let answer = send(&mut harness, 3_000, "EUR", "francs");
-        let fault = "a lookup fails for an earlier event in handset.pays.within('1d')";
-        assert!(answer.starts_with("REJECT") && answer.contains(fault), "{sum}: {answer}");
-        assert_eq!(send(&mut harness, 3_000, "EUR", "others"), "APPROVE []", "{sum}");
-
-        harness.deploy(&converting("EUR,1\n", "handset.pays.within('1d').sum(p, coalesce(#, 0))"));
-        assert_eq!(send(&mut harness, 1, "EUR", "francs"), "APPROVE []");
-    }
-}
-
-#[test]
-fn no_aggregate_skips_an_accepted_event_whose_lookup_fails() {
-    for (value, earlier) in [
-        ("filter(p, # > 100).size() * 5000", 1),
-        ("filter(p, # > 100).size() * 5000", 600),
-        ("filter(p, # > 100).sum(p, p.cents)", 600),
-        ("max(p, #)", 1),
-        ("max(p, #)", 600),
-        ("avg(p, #)", 600),
-        ("map(p, lookup('rates.csv', p.currency, 'euros')).distinct().size()", 600),
-        ("exists(p, # > 100) ? 5000 : 0", 1),
-        ("filter(p, p.action != 'REJECT').all(p, # < 100) ? 0 : 5000", 1),
-    ] {
-        let value = format!("coalesce(handset.pays.within('1d').{value}, 0)");
-        let send = |harness: &mut Harness, cents, currency, device| {
-            pay(harness, "a", Some(cents), [Some(currency), Some(device)])
-        };
-
-        let mut harness = Harness::new(&converting("EUR,1\nCHF,1\n", &value));
-        for device in ["francs", "others"].repeat(earlier) {
-            assert_eq!(send(&mut harness, 1, "EUR", device), "APPROVE []", "{value}");
-        }
-        assert_eq!(send(&mut harness, 3_000, "CHF", "francs"), "APPROVE []", "{value}");
-        assert!(send(&mut harness, 1, "XXX", "others").starts_with("REJECT"), "{value}");
-
-        harness.deploy(&converting("EUR,1\n", &value));
-        let answer = send(&mut harness, 3_000, "EUR", "francs");
-        assert!(answer.starts_with("REJECT") && answer.contains("a lookup fails"), "{value}: {answer}");
-        assert_eq!(send(&mut harness, 3_000, "EUR", "others"), "APPROVE []", "{value}");
-    }
-}
-
-#[test]
-fn lookup_that_would_skip_accepted_events_is_an_error() {
+fn lookup_that_would_skip_earlier_events_is_an_error() {
     const RATE: &str = "lookup('rates.csv', p.currency, 'euros')";
 
-    for (has_action, amount, value, is_error) in [
-        (true, CONVERTED, "filter(p, # > 1).size()", false),
-        (false, CONVERTED, "sum(p, p.cents * #)", true),
-        (true, "cents", "filter(p, # > 1).size()", true),
-        (true, &format!("coalesce({CONVERTED}, 0)"), "sum(p, p.cents * #)", true),
-        (true, CONVERTED, "filter(p, holder.pays.exists(q, q.cents > #)).size()", true),
-        (false, "cents", "filter(p, coalesce(#, 0) > 1).size()", false),
-        (false, "cents", "filter(p, given(#) && # > 1).size()", false),
-        (true, "cents", "filter(p, given(#)).sum(p, #)", false),
+    for (value, is_error) in [
+        ("sum(p, p.cents * #)", true),
+        ("map(p, p.cents * #).filter(v, v > 0).sum()", true),
+        ("filter(p, # > 1).size()", true),
+        ("filter(p, p.card == card && # > 0).sum(p, p.cents)", true),
+        ("max(p, #)", true),
+        ("map(p, #).distinct().size()", true),
+        ("exists(p, # > 100) ? 5000 : 0", true),
+        ("filter(p, holder.pays.exists(q, q.cents > #)).size()", true),
+        ("filter(p, coalesce(#, 0) > 1).size()", false),
+        ("filter(p, given(#) && # > 1).size()", false),
+        ("filter(p, given(#)).sum(p, #)", false),
+        ("sum(p, p.cents * lookup('rates.csv', currency, 'euros'))", false),
     ] {
-        let when = format!("{amount} + coalesce(holder.pays.{}, 0) > 500", value.replace('#', RATE));
-        let mut pack = pack("", &when, "action = 'REJECT'");
-        if has_action {
-            pack.files[2].1 = with_action();
-        }
+        let when = format!("{CONVERTED} + coalesce(holder.pays.{}, 0) > 500", value.replace('#', RATE));
+        let pack = pack("", &when, "action = 'REJECT'");
 
         let errors = check_pack(&Registry::new(), &pack).err().map(|found| error_lines(&found));
-        assert_eq!(errors.is_some(), is_error, "{has_action} {when}: {errors:?}");
+        assert_eq!(errors.is_some(), is_error, "{when}: {errors:?}");
         assert!(errors.is_none_or(|errors| errors.contains("skips every earlier event whose key")));
     }
 }
 
 #[test]
-fn removing_a_key_that_past_events_need_is_a_breaking_change() {
-    let policies = |rates, sum| Harness::new(&converting(rates, sum)).0.registry().policies().clone();
-    for (sum, rates, is_breaking) in [
-        ("holder.pays.sum(p, #)", "EUR,1\n", true),
-        ("holder.pays.filter(p, # > 100).size()", "EUR,1\nCHF,\n", true),
-        ("holder.pays.sum(p, #)", "EUR,1\nCHF,2\nGBP,1\n", false),
-        ("holder.pays.sum(p, coalesce(#, 0))", "EUR,1\n", false),
-        ("holder.pays.sum(p, p.cents)", "EUR,1\n", false),
-    ] {
-        let before = policies("EUR,1\nCHF,1\n", sum);
-        let found = String::from_iter(change_warnings::breaking_changes(&before, &policies(rates, sum)));
-        assert_eq!(
-            found.contains("rates.csv no longer has a value for \"CHF\""),
-            is_breaking,
-            "{sum}: {found}"
-        );
-    }
+fn converted_limit_holds_when_a_rate_is_removed() {
+    let converting = |rates: &str| {
+        let event = format!("inputs = {{ euros = \"{CONVERTED}\" }}");
+        let mut pack = pack(&event, "euros + holder.pays.sum(p, p.euros) > 5000", "action = 'REJECT'");
+        pack.files[1].1 = format!("currency,euros\n{rates}");
+        pack
+    };
+
+    let mut harness = Harness::new(&converting("EUR,1\nCHF,2\n"));
+    assert_eq!(pay(&mut harness, "a", Some(2_000), [Some("CHF"), None]), "APPROVE []");
+
+    harness.deploy(&converting("EUR,1\n"));
+    assert_eq!(pay(&mut harness, "a", Some(1_000), [Some("EUR"), None]), "APPROVE []");
+    assert_eq!(pay(&mut harness, "a", Some(1), [Some("EUR"), None]), "REJECT []");
 }
 
 #[test]
@@ -251,9 +170,8 @@ fn sum_that_drops_events_without_an_optional_field_is_an_error() {
         (optional, CONVERTED, "filter(p, p.currency != 'EUR').sum(p, #)", false),
         (optional, "cents", "sum(p, size(p.currency))", false),
     ] {
-        let sum = sum.replace('#', "p.cents * lookup('rates.csv', p.currency, 'euros')");
-        let mut pack = pack(event, &format!("{amount} + holder.pays.{sum} > 500"), "action = 'REJECT'");
-        pack.files[2].1 = with_action();
+        let sum = sum.replace('#', "p.cents * (p.currency == 'EUR' ? 1 : 2)");
+        let pack = pack(event, &format!("{amount} + holder.pays.{sum} > 500"), "action = 'REJECT'");
 
         let errors = check_pack(&Registry::new(), &pack).err().map(|found| error_lines(&found));
         assert_eq!(errors.is_some(), is_error, "{event} {amount} {sum}: {errors:?}");

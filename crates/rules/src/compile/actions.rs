@@ -140,12 +140,6 @@ pub fn past_action<'a>(logic: &'a RuleLogic, action: &'a str) -> (&'a str, Outco
     }
 }
 
-/// Returns the actions after which no money moves.
-pub(super) fn rejections(actions: &[(String, Outcome)]) -> Vec<String> {
-    let rejecting = actions.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Reject | Outcome::Block));
-    rejecting.map(|(action, _)| action.clone()).collect()
-}
-
 fn inferred_outcome(action: &str, is_otherwise: bool) -> Outcome {
     let fallback = if is_otherwise { Outcome::Accept } else { Outcome::Reject };
     find_keyword(action).map_or(fallback, |(outcome, _)| outcome)

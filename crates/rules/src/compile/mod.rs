@@ -47,9 +47,9 @@ use crate::{
     },
     is_attachment,
     model::{
-        ColumnSource, DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse,
-        OutputField, Policy, PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger,
-        is_server_path, reads_other_partitions, rule_positions,
+        DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Policy,
+        PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger, is_server_path,
+        reads_other_partitions, rule_positions,
     },
     runtime::{guards, stored_decision::Layout},
 };
@@ -318,13 +318,6 @@ impl PolicyCompiler<'_> {
             compiler.cover_later_events(event.table.time);
         }
 
-        let action = ColumnSource::Output(OutputField::Action);
-        if self.is_synchronous()
-            && let Some(column) = event.table.column_sources.iter().position(|source| *source == action)
-        {
-            compiler.guard_past_lookups(event.table.table, column);
-        }
-
         let features = self.named_expressions(&mut compiler);
         let groups = self.groups();
         let mut rules = self.rules(&mut compiler, &groups);
@@ -339,7 +332,6 @@ impl PolicyCompiler<'_> {
 
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
-        compiler.set_rejections(actions::rejections(&actions));
         let program = self.finish_program(compiler);
         self.apply_bounds(&mut event);
 

@@ -115,7 +115,8 @@ impl PolicyCompiler<'_> {
         }
     }
 
-    /// Reports the lookups that drop an accepted event from an aggregate if the file lacks its key.
+    /// Reports the lookups that drop an accepted event from an aggregate if the file lacks its key. At run
+    /// time, the aggregate could only be too low, or unknown for a customer who did nothing wrong.
     pub(super) fn check_past_lookups(&mut self, program: &Program) {
         if self.definition.event.is_none() || !self.is_synchronous() {
             return;
@@ -124,8 +125,9 @@ impl PolicyCompiler<'_> {
         for text in program.lookups_losing_rows() {
             let offset = self.diagnostics.offset_of(&text).unwrap_or(self.definition.policy.span().start);
             let message = format!(
-                "`{text}` skips every earlier event whose key is not in the file; give those a value with \
-                 coalesce({text}, …), or store the value with each event as a computed input"
+                "`{text}` skips every earlier event whose key is not in the file; store the result with each \
+                 event, in a column that [event.inputs] computes, and read that column; or, if the file lists \
+                 only some keys, give the others a value with coalesce"
             );
             self.diagnostics.mistake(offset, message);
         }

@@ -18,7 +18,6 @@ pub fn breaking_changes(policies: &Policies, after: &Policies) -> impl Iterator<
     orphaned_decisions(policies, after)
         .chain(changed_inputs(policies, after, true))
         .chain(moved_fields(policies, after))
-        .chain(lost_lookup_keys(policies, after))
         .chain(lost_timers(policies, after))
         .chain(renamed_actions(policies, after))
         .chain(changed_ledgers(policies, after))
@@ -94,21 +93,6 @@ pub fn multi_partition_warnings(policies: &Policies, after: &Policies) -> impl I
             "{name} now runs as a multi-partition transaction, which uses more CPU, because active or shadow \
              rules need data in other partitions"
         )
-    })
-}
-
-/// Returns a warning for each policy whose aggregates could no longer evaluate some stored events.
-fn lost_lookup_keys(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
-    policies.iter().filter_map(|old| {
-        let new = after.get(&old.id.pack, &old.id.name)?;
-        let (file, key) = old.with_follow_ups().find_map(|old| {
-            new.with_follow_ups().find_map(|new| new.logic.program.lost_lookup_key(&old.logic.program))
-        })?;
-        Some(format!(
-            "{file} no longer has a value for {key:?}, which {} looks up for past events; keep it until those \
-             events have left the windows, or wrap the lookup in coalesce",
-            old.id.full_name
-        ))
     })
 }
 
