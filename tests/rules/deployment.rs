@@ -426,3 +426,39 @@ fn idempotency_key_survives_switching_between_single_and_multi_partition_rules()
         assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(payments)));
     }
 }
+
+#[test]
+fn retry_is_recognized_whatever_a_deployment_computes_from_it() {
+    let Fixture { server, .. } = &start();
+    let deploy = |rates: &str| {
+        let inputs = r#"inputs = { amount = 'amount * int(lookup("rates.csv", user_id, "rate"))' }"#;
+        let rules = policy(LIMIT).replace("id = \"payment_id\"\nlabel = \"label\"", inputs);
+        let rates = format!("user,rate\n{rates}");
+        let files = json!({ "schema.sql": SCHEMA, "limit.toml": rules, "rates.csv": rates });
+        let request = json!({ "files": files, "allow_breaking_changes": true });
+        server.post_ok("/api/v1/packs/limits", &request.to_string());
+    };
+    let pay = |key: &str, amount: Json| {
+        let body = json!({ "user_id": "ann", "payment_id": 1, "amount": amount });
+        let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
+        let reply = http::post_with(server.http, "/pay", &headers, &body.to_string()).expect("a response");
+        let body: Json = serde_json::from_str(&reply.body).unwrap();
+        (reply.status, body["error"]["code"].as_str().unwrap_or_default().to_string())
+    };
+
+    deploy("ann,2\n");
+    assert_eq!(pay("first", json!(1)), (200, String::new()));
+
+    for rates in ["ann,3\n", "bob,1\n"] {
+        deploy(rates);
+        assert_eq!(pay("first", json!(1)), (200, String::new()), "{rates}");
+        assert_eq!(pay("first", json!(2)), (422, "idempotency_key_reused".into()), "{rates}");
+    }
+
+    assert_eq!(pay("first", json!([])), (422, "idempotency_key_reused".into()));
+    assert_eq!(pay("second", json!([])), (422, "invalid_parameter".into()));
+    assert_eq!(pay("second", json!(1)), (422, "invalid_parameter".into()));
+
+    let total = [Value::from("SELECT SUM(amount) FROM payments")];
+    assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &total), Some(Value::BigInt(2)));
+}

@@ -3,7 +3,7 @@
 
 use crate::payments::Keys;
 use std::sync::Arc;
-use tollgate_engine::call::{Batch, Call, KeyScope, PayloadKind, ReplySink, Target};
+use tollgate_engine::call::{Batch, Call, IdempotencyKey, KeyScope, PayloadKind, ReplySink, Target};
 use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, Tx};
 use tollgate_registry::Registry;
 use tollgate_schema::{
@@ -238,11 +238,9 @@ pub(super) fn batch(
     writer.finish();
 
     let parameters = 0..bytes.len() as u32;
-    let mut idempotency_key = None;
-    if operation.is_keyed(number) {
-        bytes.extend_from_slice(&number.to_be_bytes());
-        idempotency_key = Some((parameters.end..bytes.len() as u32, KeyScope::Procedure));
-    }
+    let idempotency_key = operation
+        .is_keyed(number)
+        .then(|| IdempotencyKey::append(&mut bytes, &number.to_be_bytes(), KeyScope::Procedure, None));
 
     let call = Call {
         handle: number,

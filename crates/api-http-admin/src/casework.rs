@@ -277,7 +277,7 @@ async fn give_once(context: &HttpContext, call: &LedgerAddPoints, key: &str) -> 
     let identity = Some((identity.as_bytes(), KeyScope::Procedure));
     let call = SingleCall { procedure, parameters, destination: None, identity };
 
-    let pending = call.submit_prepared(router, &context.latency, WhenBusy::Proceed).await?;
+    let pending = call.submit(router, &context.latency, WhenBusy::Proceed).await?;
     match pending.reply().await.map_err(ApiError::from) {
         // This route reports a reused key as a conflict.
         Err(error) if error.code == "idempotency_key_reused" => {

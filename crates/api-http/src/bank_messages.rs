@@ -55,7 +55,7 @@ pub(crate) async fn decide(
         let when_busy =
             if calls.is_empty() { WhenBusy::Reject { deadline } } else { WhenBusy::bulk(deadline) };
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
-        calls.push(call.submit_prepared(&context.router, &context.latency, when_busy).await?);
+        calls.push(call.submit_prepared(Ok(None), &context.router, &context.latency, when_busy).await?);
     }
 
     let mut status = StatusCode::OK;

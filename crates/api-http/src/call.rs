@@ -6,6 +6,7 @@ use crate::{
     error::{ApiError, Result},
 };
 use std::{sync::Arc, time::Instant};
+use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{
     CallError,
     admission::WhenBusy,
@@ -62,9 +63,26 @@ pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>> {
 
 /// Runs a call, or rejects it if the node is too busy.
 pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Result<Reply, CallError> {
-    let call = call.prepare(&context.router)?;
     let when_busy = WhenBusy::Reject { deadline: None };
-    reply(call.submit_prepared(&context.router, &context.latency, when_busy).await?).await
+    reply(call.submit(&context.router, &context.latency, when_busy).await?).await
+}
+
+/// Returns the error for a request whose body does not fit the procedure. A deployment can have caused that,
+/// so the caller must learn whether an original with the same idempotency key has run.
+pub(crate) async fn refuse(
+    context: &Arc<HttpContext>,
+    mut call: SingleCall<'_>,
+    error: ApiError,
+) -> ApiError {
+    if call.identity.is_none() {
+        return error;
+    }
+
+    call.parameters.clear();
+    match run(context, call).await {
+        Err(CallError::Failed(failure)) if failure.kind != FailureKind::Parameter => failure.into(),
+        _ => error,
+    }
 }
 
 /// Awaits the reply. The call is not started if the client disconnects first.

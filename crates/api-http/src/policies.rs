@@ -22,7 +22,7 @@ use tollgate_node::{
     calls::{
         admission::WhenBusy,
         router::AdmissionError,
-        single::{KeyScope, SingleCall},
+        single::{KeyScope, Prepared, SingleCall},
     },
     security::Caller,
 };
@@ -218,43 +218,55 @@ async fn evaluate(
     deadline: Option<Instant>,
     warning: &mut Option<MessageError>,
 ) -> Result<Option<Reply>> {
-    let parameters = encode_event(context, policy, body, warning)?;
     let procedure = context.router.admit_id(procedure)?;
     let identity = identity.map(|key| (key, KeyScope::Endpoint));
-    let call = SingleCall { procedure, parameters, destination: None, identity };
-    let pending =
-        call.submit_prepared(&context.router, &context.latency, WhenBusy::Reject { deadline }).await?;
+    let mut call = SingleCall { procedure, parameters: Vec::new(), destination: None, identity };
+    match read_event(context, policy, body, warning) {
+        Ok(fields) => call.parameters = fields,
+        Err(error) => return Err(call::refuse(context, call, error).await),
+    }
+
+    let prepared = prepare_event(context, policy, &call.parameters);
+    let when_busy = WhenBusy::Reject { deadline };
+    let pending = call.submit_prepared(prepared, &context.router, &context.latency, when_busy).await?;
     Ok(call::reply_by(pending, deadline).await?)
 }
 
+/// Converts a request body to the parameter set of the policy's procedure.
 pub(crate) fn encode_event(
     context: &HttpContext,
     policy: &Policy,
     body: &[u8],
     warning: &mut Option<MessageError>,
 ) -> Result<Vec<u8>> {
+    let fields = read_event(context, policy, body, warning)?;
+    let prepared = prepare_event(context, policy, &fields).map_err(AdmissionError::from)?;
+    Ok(prepared.unwrap_or(fields))
+}
+
+/// Returns the fields of a request body as a parameter set.
+fn read_event(
+    context: &HttpContext,
+    policy: &Policy,
+    body: &[u8],
+    warning: &mut Option<MessageError>,
+) -> Result<Vec<u8>> {
     let http = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
-    let mut parameters = Vec::with_capacity(256);
-    *warning = json_event::read(
-        body,
-        &http.inputs,
-        policy.event.fields(),
-        policy.event.unknown_fields,
-        &mut parameters,
-    )
-    .map_err(parse_error)?;
+    let mut fields = Vec::with_capacity(256);
+    *warning =
+        json_event::read(body, &http.inputs, policy.event.fields(), policy.event.unknown_fields, &mut fields)
+            .map_err(parse_error)?;
 
     if let Some(warning) = warning {
         context.router.log_misspelling(policy, warning);
     }
 
-    if policy.event.needs_preparation() {
-        parameters =
-            prepare::parameters(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
-                .map_err(AdmissionError::from)?;
-    }
+    Ok(fields)
+}
 
-    Ok(parameters)
+fn prepare_event(context: &HttpContext, policy: &Policy, fields: &[u8]) -> Prepared {
+    let prepare = || prepare::parameters(&policy.event, &policy.trigger, context.router.token_key(), fields);
+    policy.event.needs_preparation().then(prepare).transpose()
 }
 
 pub(crate) fn parse_error(error: MessageError) -> ApiError {

@@ -70,13 +70,17 @@ async fn call_procedure(
 
     let identity = identity(&headers)?.map(|key| (key, KeyScope::Procedure));
     let body = body::read(body).await?;
+    let sent = RawParameters::from_body(&body)?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
-    RawParameters::from_body(&body)?
-        .write(&context.router.registry().get(procedure).procedure, &mut parameters)?;
+    let written = sent.write(&context.router.registry().get(procedure).procedure, &mut parameters);
+
+    let call = SingleCall { procedure, parameters, destination: destination.partition, identity };
+    if let Err(error) = written {
+        return Err(call::refuse(&context, call, error).await);
+    }
 
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
-    let destination = destination.partition;
-    let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
+    let reply = call::run(&context, call).await?;
 
     let is_replayed = reply.is_replayed;
     let types = context.router.registry().get(procedure).procedure.result_types.clone();

@@ -236,7 +236,8 @@ impl Dispatcher {
             && let Some(set) = loaders::redistributed(router.registry().catalog(), call.params)
         {
             *id = router.admit("@LoadMultipartitionTable")?;
-            return Ok((Target::All, Adapted::Replaced(router.prepare_for(*id, set)?)));
+            let prepared = router.prepare_for(*id, &set)?;
+            return Ok((Target::All, Adapted::Replaced(prepared.unwrap_or(set))));
         }
 
         parameters::adapt(router, procedure, None, call)

@@ -40,6 +40,35 @@ pub enum KeyScope {
     Endpoint,
 }
 
+/// The idempotency key of a call. Its ranges refer to [`Batch::bytes`].
+#[derive(Clone, Debug)]
+pub struct IdempotencyKey {
+    text: Range<u32>,
+    scope: KeyScope,
+    /// The parameter set that the caller sent, if the call has another. A deployment can change what is
+    /// computed from it, so only this one identifies a retry.
+    sent: Option<Range<u32>>,
+}
+
+impl IdempotencyKey {
+    /// Creates a key whose data is appended to the `bytes` of a batch.
+    pub fn append(bytes: &mut Vec<u8>, text: &[u8], scope: KeyScope, sent: Option<&[u8]>) -> IdempotencyKey {
+        let mut append = |data: &[u8]| {
+            let start = bytes.len() as u32;
+            bytes.extend_from_slice(data);
+            start..bytes.len() as u32
+        };
+
+        IdempotencyKey { text: append(text), scope, sent: sent.map(append) }
+    }
+
+    /// Copies a key of `batch` to the `bytes` of another batch.
+    pub(crate) fn copy(&self, batch: &Batch, bytes: &mut Vec<u8>) -> IdempotencyKey {
+        let sent = self.sent.as_ref().map(|sent| batch.slice(sent));
+        IdempotencyKey::append(bytes, batch.slice(&self.text), self.scope, sent)
+    }
+}
+
 /// A stored procedure call. Its variable-length data is stored in its [`Batch`].
 #[derive(Clone, Debug)]
 pub struct Call {
@@ -50,15 +79,14 @@ pub struct Call {
     pub payload_kind: PayloadKind,
     /// The range of [`Batch::bytes`] that holds the encoded parameter set or ingest batch.
     pub parameters: Range<u32>,
-    /// The range of [`Batch::bytes`] that holds the idempotency key, and its scope. A retry with the same key
-    /// gets the stored reply.
-    pub idempotency_key: Option<(Range<u32>, KeyScope)>,
+    /// A retry with the same key gets the stored reply.
+    pub idempotency_key: Option<IdempotencyKey>,
 }
 
 impl Call {
     /// Returns the plain hash of the call's idempotency key, which is `key`.
     pub(crate) fn key_hash(&self, registered: &RegisteredProcedure, key: &[u8]) -> KeyHash {
-        let is_at_endpoint = matches!(self.idempotency_key, Some((_, KeyScope::Endpoint)));
+        let is_at_endpoint = self.idempotency_key.as_ref().is_some_and(|key| key.scope == KeyScope::Endpoint);
         let at_endpoint = is_at_endpoint.then(|| KeyHash::at_endpoint(registered, key)).flatten();
         let procedure = &registered.procedure;
         at_endpoint.unwrap_or_else(|| KeyHash::plain(&procedure.name, key, self.destination(procedure)))
@@ -87,17 +115,27 @@ pub struct Batch {
 }
 
 impl Batch {
+    #[inline]
+    fn slice(&self, range: &Range<u32>) -> &[u8] {
+        &self.bytes[range.start as usize..range.end as usize]
+    }
+
     /// Returns a call's encoded parameter set.
     #[inline]
     pub fn parameters(&self, call: &Call) -> &[u8] {
-        &self.bytes[call.parameters.start as usize..call.parameters.end as usize]
+        self.slice(&call.parameters)
+    }
+
+    /// Returns the parameter set that the caller of a call with an idempotency key sent.
+    pub(crate) fn sent_parameters(&self, call: &Call) -> &[u8] {
+        let sent = call.idempotency_key.as_ref().and_then(|key| key.sent.as_ref());
+        self.slice(sent.unwrap_or(&call.parameters))
     }
 
     /// Returns a call's idempotency key, if it has one.
     #[inline]
     pub fn idempotency_key(&self, call: &Call) -> Option<&[u8]> {
-        let (range, _) = call.idempotency_key.as_ref()?;
-        Some(&self.bytes[range.start as usize..range.end as usize])
+        Some(self.slice(&call.idempotency_key.as_ref()?.text))
     }
 
     /// Like [`Batch::idempotency_key`], but ignores the key of a read. That is safe to repeat, and storing

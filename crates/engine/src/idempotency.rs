@@ -33,9 +33,9 @@ use tollgate_storage::{
 };
 
 /// The error message for a key that is reused with different parameters.
-pub const REUSED: &str = "the idempotency key was already used with different parameters, so nothing ran \
-                          now; the original call has committed, unless its procedure declined it; use a new \
-                          key only for a new request";
+pub const REUSED: &str = "the idempotency key was already used with different parameters, or before the \
+                          procedure's parameters changed, so nothing ran now; the original call has \
+                          committed, unless its procedure declined it; use a new key only for a new request";
 
 /// The size of the stored part of a hash.
 const HASH_BYTES: usize = 16;
@@ -168,7 +168,7 @@ impl KeyHash {
 pub(crate) struct KeyedCall<'a> {
     pub procedure: &'a str,
     pub hash: KeyHash,
-    /// The [`digest`] of the parameters.
+    /// The [`digest`] of the parameters that the caller sent.
     pub parameters: i64,
     /// The partition that the caller of a directed procedure chose. It counts as a parameter.
     pub destination: Option<PartitionId>,

@@ -40,8 +40,7 @@ impl ShortProcedures {
 pub(crate) fn single_call_batch(batch: &Batch, call: &Call) -> Batch {
     let mut bytes = batch.parameters(call).to_vec();
     let parameters = 0..bytes.len() as u32;
-    bytes.extend_from_slice(batch.idempotency_key(call).unwrap_or_default());
-    let key = call.idempotency_key.as_ref().map(|(_, scope)| (parameters.end..bytes.len() as u32, *scope));
+    let key = call.idempotency_key.as_ref().map(|key| key.copy(batch, &mut bytes));
     let calls = vec![Call { parameters, idempotency_key: key, ..call.clone() }];
 
     Batch {

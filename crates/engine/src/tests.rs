@@ -214,10 +214,15 @@ fn record(call: IngestCall<'_>) -> IngestRecord<'_> {
 }
 
 fn with_key(mut batch: Batch, key: &str) -> Batch {
-    let start = batch.bytes.len() as u32;
-    batch.bytes = [&batch.bytes[..], key.as_bytes()].concat().into();
-    batch.calls[0].idempotency_key =
-        Some((start..batch.bytes.len() as u32, crate::call::KeyScope::Procedure));
+    let mut bytes = batch.bytes.to_vec();
+    let key = crate::call::IdempotencyKey::append(
+        &mut bytes,
+        key.as_bytes(),
+        crate::call::KeyScope::Procedure,
+        None,
+    );
+    batch.calls[0].idempotency_key = Some(key);
+    batch.bytes = bytes.into();
     batch
 }
 
@@ -255,7 +260,7 @@ fn call_is_rolled_back_if_its_reply_is_too_large_for_the_idempotency_key() {
     let mut node = Node::new(registry([Procedure::new("Large", Vec::new(), Kind::Directed, code)]), 1);
     node.run(node.insert(1)).unwrap();
 
-    let failure = node.run(with_key(node.batch("Large", Vec::new()), "second")).map(drop).unwrap_err();
+    let failure = node.run(with_key(node.batch("Large", vec![0, 0]), "second")).map(drop).unwrap_err();
     assert_eq!(failure.kind, FailureKind::Constraint);
     assert!(failure.text.starts_with("cannot store the reply for the idempotency key"), "{failure}");
     assert_eq!(node.count("TAPS"), 1);

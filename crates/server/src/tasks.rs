@@ -18,6 +18,7 @@ use tollgate_node::{
     background::{Supervisor, Work, WorkKind},
     calls::{
         CallError,
+        admission::WhenBusy,
         change_control::ChangeControl,
         latency::Latency,
         router::CallRouter,
@@ -353,6 +354,6 @@ impl Runner {
         let identity = self.is_persistent().then_some((identity.as_bytes(), KeyScope::Procedure));
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = SingleCall { procedure, parameters, destination, identity };
-        call.submit(&self.scheduler.router, &self.latency).await?.reply().await.map(drop)
+        call.submit(&self.scheduler.router, &self.latency, WhenBusy::Wait).await?.reply().await.map(drop)
     }
 }

@@ -2,7 +2,10 @@
 //! on the speed of the machine.
 
 use super::{Client, Server};
-use crate::support::wait;
+use crate::{
+    support::{postgres_client::PostgresClient, wait},
+    system::raw::RawConnection,
+};
 use serde_json::json;
 use std::sync::Arc;
 use tollgate_node::calls::{
@@ -10,6 +13,7 @@ use tollgate_node::calls::{
     latency::Latency,
     single::SingleCall,
 };
+use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::codec::ParamWriter;
 
@@ -39,6 +43,16 @@ impl Server {
         let body = json!({ "parameters": parameters }).to_string();
         self.begin(&format!("/api/v1/procedures/{procedure}"), "application/json", &body)
     }
+}
+
+/// Returns the parameters of a call to `Pay` for account 1.
+fn credit(amount: i64) -> Vec<u8> {
+    let mut parameters = Vec::new();
+    let mut writer = ParamWriter::new(&mut parameters);
+    writer.put_i64(1);
+    writer.put_i64(amount);
+    writer.finish();
+    parameters
 }
 
 fn payment(number: usize, amount: i64) -> String {
@@ -111,6 +125,30 @@ fn batch_is_paced_instead_of_rejected_and_leaves_room_for_single_events() {
 }
 
 #[test]
+fn volt_and_postgres_clients_are_paced_instead_of_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    server.call("ACCOUNTS.insert", r#"[1, "Ada", 0]"#);
+    server.set_cost(server.node().router().admit("Pay").unwrap(), 100);
+    let mut volt = RawConnection::open(server.node().volt_address);
+    let mut postgres = PostgresClient::connect(server.node().postgres_address);
+
+    let paused = server.node().executors().pause();
+    for handle in 0..30 {
+        volt.send(&Invocation::new("Pay", handle, &credit(1)));
+    }
+    postgres.send("Q", "CALL Pay(1, 1)\0");
+    wait::until_true(|| server.admission().overload.is_some()).expect("the backpressure is reported");
+    let status = server.admission();
+    drop(paused);
+
+    assert_eq!((status.queued_us, status.rejected), (100_000, 0));
+    assert!((0..30).all(|_| volt.receive().1.is_success()));
+    assert!(postgres.replies().iter().any(|reply| reply.starts_with("C CALL")));
+    assert_eq!(server.call("Pay", "[1, 0]").scalar(), 31);
+}
+
+#[test]
 fn fallbacks_give_way_to_rejections_and_only_fallbacks_are_counted() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
@@ -143,18 +181,14 @@ fn call_does_not_start_after_its_client_has_disconnected() {
     let router = server.node().router();
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 0]"#);
 
-    let mut parameters = Vec::new();
-    let mut writer = ParamWriter::new(&mut parameters);
-    writer.put_i64(1);
-    writer.put_i64(7);
-    writer.finish();
+    let parameters = credit(7);
     let procedure = router.admit("Pay").unwrap();
     let call = SingleCall { procedure, parameters, destination: None, identity: None };
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let paused = server.node().executors().pause();
     let outcome = runtime.block_on(async {
-        let pending = call.submit_prepared(router, &Arc::new(Latency::new(0)), WhenBusy::Wait).await.unwrap();
+        let pending = call.submit(router, &Arc::new(Latency::new(0)), WhenBusy::Wait).await.unwrap();
         // The call is abandoned on the first poll, before the executors resume.
         tokio::join!(pending.reply_while_connected(async {}), async { drop(paused) }).0
     });

@@ -47,7 +47,7 @@ impl Job {
         let call = KeyedCall {
             procedure: &procedure.name,
             hash,
-            parameters: idempotency::digest(request.parameters()),
+            parameters: idempotency::digest(request.batch.sent_parameters(request.call)),
             destination,
         };
 
@@ -72,6 +72,10 @@ impl Job {
         let tables = self.require_partitions(request, key)?;
 
         let failure = match self.find(request, key, tables) {
+            // A front end submits an invalid call without parameters, only to look up its key.
+            Ok(KeyState::Unused) if request.parameters().is_empty() => {
+                Failure::new(FailureKind::Parameter, "the call has no parameter set")
+            }
             Ok(KeyState::Unused) => return Ok(None),
             Ok(KeyState::Reply(reply)) => {
                 reply.write(&mut self.replies.bytes, call.handle);
@@ -145,7 +149,7 @@ impl Job {
         };
 
         let state = DiskError::catch(|| match search(key.call) {
-            KeyState::Conflict => idempotency::earlier_digests(request.parameters())
+            KeyState::Conflict => other_digests(request)
                 .into_iter()
                 .map(|parameters| KeyedCall { parameters, ..key.call })
                 .fold(KeyState::Conflict, |state, call| state.or_else(|| search(call))),
@@ -186,7 +190,8 @@ impl Job {
         if home.sessions_max() > Some(0) && !request.registered.procedure.internal {
             let id = self.session_partition(request);
             let store = self.partition(id).store_mut();
-            write(|| sessions::store_reply(store, &key.call, key.text, reply.clone(), at_us))?;
+            let call = KeyedCall { parameters: idempotency::digest(request.parameters()), ..key.call };
+            write(|| sessions::store_reply(store, &call, key.text, reply.clone(), at_us))?;
         }
 
         write(|| key.call.store_reply(self.partition(key.home).store_mut(), reply, at_us))
@@ -235,6 +240,21 @@ impl Job {
             (Target::All, None) => 0,
         }
     }
+}
+
+/// Returns the further digests under which the original of a call can be stored. That of a session covers the
+/// computed parameters.
+fn other_digests(request: &Request<'_>) -> Vec<i64> {
+    let sent = request.batch.sent_parameters(request.call);
+    let computed = request.parameters();
+
+    let mut digests = idempotency::earlier_digests(sent);
+    if computed != sent {
+        digests.push(idempotency::digest(computed));
+        digests.extend(idempotency::earlier_digests(computed));
+    }
+
+    digests
 }
 
 /// Runs the insertion of a reply, whose check of the primary key may read the disk.

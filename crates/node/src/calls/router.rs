@@ -299,13 +299,11 @@ impl CallRouter {
         registry::prepare(procedure, policy, self.token_key(), catalog, parameters)
     }
 
-    /// Like `prepare`, but looks up the procedure by ID and always returns the parameters.
-    pub fn prepare_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
+    /// Like `prepare`, but looks up the procedure by ID.
+    pub fn prepare_for(&self, id: ProcedureId, parameters: &[u8]) -> Result<Option<Vec<u8>>, ParameterError> {
         let registry = self.registry.get();
         let registered = registry.get(id);
-        Ok(self
-            .prepare(&registered.procedure, registered.policy.as_deref(), &parameters)?
-            .unwrap_or(parameters))
+        self.prepare(&registered.procedure, registered.policy.as_deref(), parameters)
     }
 
     /// Returns the target partition of a call. `destination` is the partition that the caller specified, if

@@ -18,9 +18,10 @@ use std::sync::{
 use tokio::sync::oneshot;
 pub use tollgate_engine::call::KeyScope;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
+    call::{Arrival, Batch, Call, IdempotencyKey, PayloadKind, ReplySink, Target},
     failure::{FailedCall, Failure, FailureKind},
 };
+use tollgate_procedures::parameter::ParameterError;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_scalar::SqlError;
 use tollgate_sys::clock;
@@ -29,7 +30,7 @@ use tollgate_sys::clock;
 pub struct SingleCall<'a> {
     /// A procedure that the router has admitted.
     pub procedure: ProcedureId,
-    /// The parameter set.
+    /// The parameter set that the caller sent.
     pub parameters: Vec<u8>,
     /// The partition specified by the caller.
     pub destination: Option<i32>,
@@ -37,11 +38,16 @@ pub struct SingleCall<'a> {
     pub identity: Option<(&'a [u8], KeyScope)>,
 }
 
+/// The outcome of [`CallRouter::prepare`]: the parameters that replace those of the caller, if any.
+pub type Prepared = Result<Option<Vec<u8>>, ParameterError>;
+
 /// An in-flight call.
 pub struct Pending {
     reply: oneshot::Receiver<Result<Reply, Failure>>,
     /// A strong reference would keep the reply channel open after a shutdown.
     sink: Weak<Sink>,
+    /// The reason that the call is invalid, if it was submitted only to look up its idempotency key.
+    refusal: Option<ParameterError>,
 }
 
 /// The reply to a successful call.
@@ -53,28 +59,26 @@ pub struct Reply {
 }
 
 impl SingleCall<'_> {
-    /// Submits the call, waiting for room in the queue if necessary. Its duration is recorded in `latency`.
+    /// Applies [`CallRouter::prepare`] and submits the call. Its duration is recorded in `latency`.
     pub async fn submit(
-        self,
-        router: &CallRouter,
-        latency: &Arc<Latency>,
-    ) -> Result<Pending, AdmissionError> {
-        self.prepare(router)?.submit_prepared(router, latency, WhenBusy::Wait).await
-    }
-
-    /// Applies [`CallRouter::prepare`] to the parameters.
-    pub fn prepare(self, router: &CallRouter) -> Result<Self, AdmissionError> {
-        Ok(SingleCall { parameters: router.prepare_for(self.procedure, self.parameters)?, ..self })
-    }
-
-    /// Submits a call whose parameters have already been prepared. Its duration is recorded in `latency`.
-    pub async fn submit_prepared(
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
         when_busy: WhenBusy,
     ) -> Result<Pending, AdmissionError> {
-        self.enqueue(router, latency, when_busy, None).await
+        let prepared = router.prepare_for(self.procedure, &self.parameters);
+        self.enqueue(prepared, router, latency, when_busy, None).await
+    }
+
+    /// Like [`SingleCall::submit`], for a caller that has prepared the parameters itself.
+    pub async fn submit_prepared(
+        self,
+        prepared: Prepared,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+        when_busy: WhenBusy,
+    ) -> Result<Pending, AdmissionError> {
+        self.enqueue(prepared, router, latency, when_busy, None).await
     }
 
     /// Runs the call on behalf of `request`, whose timeout and cancellation interrupt it.
@@ -90,8 +94,9 @@ impl SingleCall<'_> {
     ) -> Result<Result<Reply, CallError>, SqlError> {
         let queued = QueuedWork::new(request);
         let call = async {
-            let call = self.prepare(router)?;
-            let pending = call.enqueue(router, latency, WhenBusy::Wait, Some(queued.clone())).await?;
+            let prepared = router.prepare_for(self.procedure, &self.parameters);
+            let pending =
+                self.enqueue(prepared, router, latency, WhenBusy::Wait, Some(queued.clone())).await?;
             pending.reply().await
         };
 
@@ -102,8 +107,21 @@ impl SingleCall<'_> {
         Ok(reply)
     }
 
+    /// Returns the parameters that replace those sent, if any, and the target.
+    fn route(
+        &self,
+        prepared: Prepared,
+        router: &CallRouter,
+    ) -> Result<(Option<Vec<u8>>, Target), AdmissionError> {
+        let prepared = prepared?;
+        let parameters = prepared.as_ref().unwrap_or(&self.parameters);
+        let target = router.target(self.procedure, parameters, self.destination)?;
+        Ok((prepared, target))
+    }
+
     async fn enqueue(
         self,
+        prepared: Prepared,
         router: &CallRouter,
         latency: &Arc<Latency>,
         when_busy: WhenBusy,
@@ -113,13 +131,25 @@ impl SingleCall<'_> {
             return Err(AdmissionError::Stopping);
         }
 
-        let mut bytes = self.parameters;
-        let target = router.target(self.procedure, &bytes, self.destination)?;
+        let mut refusal = None;
+        let (prepared, target) = match self.route(prepared, router) {
+            // The original may have run before a deployment made its parameters invalid. A call with no
+            // parameter set at all gets the stored reply, and otherwise fails.
+            Err(AdmissionError::Parameter(error)) if self.identity.is_some() => {
+                refusal = Some(error);
+                let target = router.target(self.procedure, &[], self.destination);
+                (Some(Vec::new()), target.unwrap_or(Target::Partition(0)))
+            }
+            routed => routed?,
+        };
+
+        let (mut bytes, sent) = match prepared {
+            Some(prepared) => (prepared, Some(self.parameters)),
+            None => (self.parameters, None),
+        };
         let parameters = 0..bytes.len() as u32;
-        let identity = self.identity.map(|(key, scope)| {
-            bytes.extend_from_slice(key);
-            (parameters.end..bytes.len() as u32, scope)
-        });
+        let idempotency_key =
+            self.identity.map(|(key, scope)| IdempotencyKey::append(&mut bytes, key, scope, sent.as_deref()));
 
         let call = Call {
             handle: 0,
@@ -127,7 +157,7 @@ impl SingleCall<'_> {
             target,
             payload_kind: PayloadKind::Parameters,
             parameters,
-            idempotency_key: identity,
+            idempotency_key,
         };
 
         let (sender, reply) = oneshot::channel();
@@ -138,7 +168,7 @@ impl SingleCall<'_> {
             latency: latency.clone(),
             queued,
         });
-        let pending = Pending { reply, sink: Arc::downgrade(&sink) };
+        let pending = Pending { reply, sink: Arc::downgrade(&sink), refusal };
 
         let batch = Batch {
             sink,
@@ -156,7 +186,11 @@ impl SingleCall<'_> {
 impl Pending {
     pub async fn reply(self) -> Result<Reply, CallError> {
         // A sink is dropped without a reply only during shutdown.
-        self.reply.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
+        let reply = self.reply.await.map_err(|_| AdmissionError::Stopping)?;
+        reply.map_err(|failure| match self.refusal {
+            Some(refusal) if failure.kind == FailureKind::Parameter => AdmissionError::from(refusal).into(),
+            _ => CallError::Failed(failure),
+        })
     }
 
     /// Like [`Pending::reply`], but the call no longer starts once `disconnected` has completed.
