@@ -32,11 +32,17 @@ pub trait Callee: Send + Sync {
     /// Returns whether a parameter takes a token. See [`crate::plpgsql::SqlParameter::token_role`].
     fn token_role(&self, position: usize) -> TokenRole;
 
+    /// Returns the table columns that store a parameter, or a value that is computed from it.
+    fn stored_in(&self, position: usize) -> Vec<(TableId, usize)>;
+
     /// Returns the lowercase names and the types of the result columns.
     fn columns(&self) -> &[(String, Type)];
 
     /// Returns whether a result column is a token.
     fn returns_token(&self, position: usize) -> bool;
+
+    /// Returns whether each result column can contain a personal value.
+    fn personal_columns(&self, catalog: &Catalog) -> Vec<bool>;
 
     /// Returns the personal data that the result can contain.
     fn personal_reads(&self, catalog: &Catalog) -> PersonalReads;

@@ -141,13 +141,20 @@ fn offline_node_purges_its_files_when_it_rejoins() {
     wait::until_true(|| cluster.nodes.iter().all(has_both)).expect("both users replicate");
     cluster.nodes[offline].kill();
 
-    let printed = erase(&cluster.nodes[follower], &[]);
-    assert!(printed.contains(&format!("node {offline} is unreachable")), "{printed}");
+    let url = cluster.nodes[follower].http.to_string();
+    let mut command =
+        cluster.nodes[follower].command(&["rules", "erase", "pays", "user", JANE, "--url", &url]);
+    let output = command.output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let is_unreachable = |node: usize| printed.contains(&format!("node {node}, which is unreachable"));
+    assert!(!output.status.success() && is_unreachable(offline), "{printed}");
 
     for (index, node) in cluster.nodes.iter().enumerate() {
         // A node that stalls briefly may also be reported as unreachable.
-        let was_unreachable = printed.contains(&format!("node {index} is unreachable"));
-        assert!(files_contain(node, JOHN) && (was_unreachable || !files_contain(node, JANE)), "node {index}");
+        assert!(
+            files_contain(node, JOHN) && (is_unreachable(index) || !files_contain(node, JANE)),
+            "node {index}"
+        );
     }
 
     // The purge request must survive a restart of the nodes that received it.

@@ -1,7 +1,7 @@
 //! Protection and erasure of the copies of personal columns.
 
 use super::*;
-use crate::support::{files, kafka_client::batch};
+use crate::support::{files, kafka_client::batch, wait};
 use tollgate_protocol::kafka::records::{Batches, Compression};
 
 const SCHEMA: &str = "
@@ -207,9 +207,80 @@ fn erasure_fails_and_names_what_retains_data() {
     let server = shop(&format!("{SCHEMA}{views}"), POLICY);
     run_sql(&server, "INSERT INTO referrals VALUES ('ann-account')");
 
-    let text = printed(&erase_ann(&server), false);
-    assert!(text.contains("view FIRST") && text.contains("view BUYERS"), "{text}");
-    assert!(text.contains("table REFERRALS"), "{text}");
-    assert!(!text.contains("verified") && !text.contains("PER_EMAIL"), "{text}");
+    for _ in 0..2 {
+        let text = printed(&erase_ann(&server), false);
+        assert!(text.contains("view FIRST") && text.contains("view BUYERS"), "{text}");
+        assert!(text.contains("table REFERRALS") && text.contains("DECIDED, whose rows"), "{text}");
+        assert!(!text.contains("verified") && !text.contains("PER_EMAIL"), "{text}");
+    }
+
+    run_sql(&server, "DROP VIEW first; DROP VIEW buyers");
+    run_sql(&server, "DELETE FROM referrals");
+    assert!(printed(&erase_ann(&server), true).contains("verified"));
     assert!(!get(&server, "admin", "streams/DECIDED").contains(ANN));
+    assert!(!sql(&server, "admin", "SELECT * FROM pays").contains(ANN));
+}
+
+#[test]
+fn erasure_fails_if_stream_rows_outlive_the_events_that_identify_them() {
+    let schema = SCHEMA.replacen("VARCHAR(99));", "VARCHAR(99)) USING TTL 1 SECONDS ON COLUMN at;", 1);
+    let server = shop(&schema, POLICY);
+    let has_expired = || !sql(&server, "admin", "SELECT * FROM pays").contains(".example");
+    wait::until_true(has_expired).expect("the events expire");
+
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("possibly stream DECIDED, in 2 of its rows"), "{text}");
+}
+
+#[test]
+fn erasure_covers_other_packs_on_the_same_table() {
+    let server = shop(SCHEMA, POLICY);
+    let policy = "policy = 'audit'
+        event = { table = 'pays', time = 'at', id = 'id' }
+        entities.customer = 'account'
+        http.path = '/audit'
+        publish.stream = 'audited'
+        otherwise.action = 'PASS'";
+    let schema = "CREATE STREAM audited (account VARCHAR(20), email VARCHAR(40));";
+    post_as_admin(
+        &server,
+        "packs/second",
+        json!({ "files": { "schema.sql": schema, "audit.toml": policy } }),
+    );
+
+    let event = json!({ "account": "ann-account", "id": "again", "email": ANN, "shop": "S" });
+    administer(&server, "POST", "/audit", &event);
+    assert!(get(&server, "admin", "streams/AUDITED").contains(ANN));
+
+    let text = printed(&erase_ann(&server), true);
+    assert!(text.contains("AUDITED: 1 blanked") && text.contains("PAYS: 2 deleted"), "{text}");
+    assert!(!files::contents(&server.data_directory()).contains(ANN));
+
+    let text = printed(&command(&server, &["rules", "erase", "shop", "mailbox", BOB], ""), false);
+    assert!(text.contains("possibly the decisions of second.audit"), "{text}");
+}
+
+#[test]
+fn personal_values_are_followed_through_calls_of_policies() {
+    let server = shop(SCHEMA, POLICY);
+    run_sql(&server, "CREATE TABLE notes (text VARCHAR(999))");
+    let create = |shop: &str, rest: &str| {
+        postgres(&server, "admin").query(&format!(
+            "CREATE PROCEDURE p(address text) LANGUAGE plpgsql AS $$ DECLARE known text; r record; BEGIN
+             SELECT MIN(email) INTO known FROM pays;
+             CALL shop.pays(account => 'a', id => 'i', email => address, shop => {shop}) INTO r; {rest} END $$"
+        ))
+    };
+
+    for (shop, rest, column) in [
+        ("known", "", "PAYS.SHOP"),
+        ("'s'", "INSERT INTO notes VALUES (r.reasons);", "NOTES.TEXT"),
+        ("'s'", "INSERT INTO notes VALUES (address);", "NOTES.TEXT"),
+    ] {
+        let response = create(shop, rest);
+        assert!(response.contains(&format!("{column} would store a personal value")), "{rest}: {response}");
+    }
+
+    let response = create("'s'", "INSERT INTO notes VALUES (r.action);");
+    assert!(response.contains("CREATE PROCEDURE"), "{response}");
 }

@@ -7,6 +7,7 @@
 mod decisions;
 mod entries;
 mod lake;
+mod scope;
 mod streams;
 mod text;
 mod views;
@@ -19,6 +20,7 @@ use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use decisions::DecisionIds;
 use entries::PersonalEntries;
+use scope::{KeyColumns, Scope};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use text::{WORD_BYTES_MIN, has_key, has_word, is_distinctive, mentions};
@@ -48,13 +50,12 @@ use tollgate_rules::{
     runtime::{cases, decision_ids, system_tables::id_of},
 };
 use tollgate_schema::{
-    catalog::{Catalog, ColumnDef, PackDef, TableDef, TableId},
+    catalog::{ColumnDef, PackDef, TableDef, TableId},
     decision_tables::{DecisionRow, DecisionTable},
     fingerprint::fingerprint,
     mask::blank,
     record::{column_value, decode_row},
     row::RowRef,
-    suggest::did_you_mean,
     types::Type,
     value::Value,
 };
@@ -104,6 +105,12 @@ pub struct ErasureMatches {
     pub left_in_views: BTreeMap<String, u64>,
     /// The number of rows per table that have the key in a personal column, but may be someone else's.
     pub left_in_tables: BTreeMap<String, u64>,
+    /// The number of rows per stream that have personal data of an entity that can no longer be identified.
+    pub left_in_streams: BTreeMap<String, u64>,
+    /// The streams and tables that keep the subject's rows, which identify its values in those views.
+    pub held_back: BTreeSet<String>,
+    /// The policies of other packs that decide the subject's events, but have no entity for its key.
+    pub left_in_policies: BTreeSet<String>,
     /// The number of audit events that mention the subject.
     pub left_in_audit_log: u64,
     /// The test for the subject's dead letters, which the caller must search.
@@ -143,51 +150,13 @@ struct Search<'a, 'v> {
     key: String,
     /// The key to search for in reasons, or `None` if it could occur there by coincidence.
     word: Option<String>,
+    /// The tables whose rows this search must not delete.
+    spared: BTreeSet<TableId>,
     matches: ErasureMatches,
 }
 
-/// The columns that hold the entity's key. For example, an account can be the payer in one policy and the
-/// payee in another.
-struct KeyColumns<'p> {
-    all: BTreeSet<&'p str>,
-    /// The key columns of each table that the entity's policies write.
-    by_table: BTreeMap<TableId, BTreeSet<&'p str>>,
-}
-
-impl<'p> KeyColumns<'p> {
-    fn new(paths: &[(&'p Policy, &EntityPath)]) -> KeyColumns<'p> {
-        let mut by_table: BTreeMap<TableId, BTreeSet<&str>> = BTreeMap::new();
-        for (policy, path) in paths {
-            let streams =
-                policy.outputs.publish.iter().chain(&policy.outputs.alerts).map(|(stream, _)| *stream);
-            for id in streams.chain(path.row).chain([policy.event.table]) {
-                by_table.entry(id).or_default().insert(&policy.event.names[path.value]);
-            }
-        }
-
-        KeyColumns { all: by_table.values().flatten().copied().collect(), by_table }
-    }
-
-    /// Returns the tables and streams that a pack declares or writes.
-    fn tables(&self, catalog: &Catalog, pack: &PackDef) -> Result<BTreeSet<TableId>, Abort> {
-        let declared = tollgate_rules::compile::pack_schema::declare(pack);
-        let declared = declared.map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
-        let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
-        Ok(declared.chain(self.by_table.keys().copied()).collect())
-    }
-
-    /// Returns the indexes of the key columns in a table. For a table that no policy writes, the partitioning
-    /// column is preferred.
-    fn positions(&self, id: TableId, table: &TableDef) -> Vec<usize> {
-        let names = self.by_table.get(&id);
-        let found: Vec<_> = names.unwrap_or(&self.all).iter().filter_map(|name| table.column(name)).collect();
-        let home = table.partition_column.filter(|home| names.is_none() && found.contains(home));
-        home.map_or(found, |home| vec![home])
-    }
-}
-
-/// Passes all data that a pack stores about the entity with this name and key to `delete`. `now_us` must not
-/// precede the snapshot.
+/// Passes all data that a pack stores about the entity with this name and key to `delete`, along with that of
+/// the packs that share its events. `now_us` must not precede the snapshot.
 ///
 /// # Errors
 ///
@@ -201,64 +170,47 @@ pub fn run(
     delete: Delete<'_>,
     progress: &mut dyn Progress,
 ) -> Result<ErasureMatches, Abort> {
-    let all = || {
-        policies
-            .of_pack(&pack.name)
-            .flat_map(|policy| policy.sources.entities.iter().map(move |path| (&**policy, path)))
-    };
-
-    let paths: Vec<_> = all().filter(|(_, path)| path.name == entity).collect();
-    let Some((_, first)) = paths.first() else {
-        let hint = did_you_mean(entity, all().map(|(_, path)| path.name.as_str()));
-        return Err(Abort::user(format!("pack {} has no entity {entity}{hint}", pack.name)));
-    };
-
+    let catalog = snapshot.catalog();
+    let own = Scope::new(policies, pack, entity)?;
     if key.is_empty() {
         return Err(Abort::user(format!("key must not be empty; specify the {entity} to erase")));
     }
 
     progress.begin("searching and deleting", None);
-    let mut matches =
-        ErasureMatches { fingerprint: fingerprint(snapshot.catalog()), ..ErasureMatches::default() };
+    let keys = own.spellings(key)?;
+    let fields = own.columns.all.iter().map(|name| name.to_string()).collect();
+    let (others, left_in_policies) = own.in_other_packs(policies, catalog)?;
+    let mut matches = ErasureMatches {
+        fingerprint: fingerprint(catalog),
+        records: RecordFilter { keys: keys.clone(), fields },
+        left_in_policies,
+        ..ErasureMatches::default()
+    };
 
-    // Events from before a column was normalized have the spelling that their caller sent.
-    let normalized = paths.iter().filter_map(|(_, path)| path.key(key).ok());
-    let spellings = normalized.chain([first.literal_key(key).or_else(|_| first.key(key))?]);
-    let columns = KeyColumns::new(&paths);
-    let personal = PersonalEntries::new(policies, pack, snapshot.catalog());
-    let keys = BTreeSet::from_iter(spellings.map(|key| key.to_string()));
-    let fields = columns.all.iter().map(|name| name.to_string()).collect();
-    matches.records = RecordFilter { keys: keys.clone(), fields };
+    // The other packs come first, and leave the shared event rows to the last search.
+    let shared = own.columns.tables(catalog, pack)?;
+    let scopes = others.iter().map(|scope| (scope, shared.clone())).chain([(&own, BTreeSet::new())]);
+    for (scope, spared) in scopes {
+        for key in &keys {
+            let mut search = Search {
+                now_us,
+                delete: &mut *delete,
+                batch: Vec::new(),
+                blanks: Vec::new(),
+                snapshot,
+                progress: &mut *progress,
+                key: key.clone(),
+                word: is_searchable_in_reasons(key, scope.pack).then(|| key.clone()),
+                spared: spared.clone(),
+                matches,
+            };
 
-    for key in keys {
-        let word = is_searchable_in_reasons(&key, pack).then(|| key.clone());
-        let mut search = Search {
-            now_us,
-            delete: &mut *delete,
-            batch: Vec::new(),
-            blanks: Vec::new(),
-            snapshot,
-            progress: &mut *progress,
-            key,
-            word,
-            matches,
-        };
-
-        let ids = search.find_decisions(policies, pack, &paths, &columns)?;
-        let entries = search.lists(policies, pack, &columns.all, &personal, &ids)?;
-        search.journal(&paths, &entries)?;
-        search.ledgers(policies, pack, &paths, &personal, &ids)?;
-        search.replies(&paths, &ids)?;
-        search.notifications(&pack.name, entity, &ids)?;
-        search.comments(pack, entity)?;
-        search.decisions(&ids)?;
-
-        // The event rows come last, because the totals need their labels when a decision is deleted.
-        search.tables(policies, pack, &paths, &columns)?;
-        search.send_batch()?;
-        search.audit_log()?;
-        search.lake(policies, pack, &columns)?;
-        matches = search.matches;
+            search.pack(policies, scope)?;
+            if std::ptr::eq(scope, &own) {
+                search.audit_log()?;
+            }
+            matches = search.matches;
+        }
     }
 
     Ok(matches)
@@ -272,6 +224,26 @@ fn is_searchable_in_reasons(key: &str, pack: &PackDef) -> bool {
 }
 
 impl<'v> Search<'_, 'v> {
+    /// Searches everything that one pack stores.
+    fn pack(&mut self, policies: &Policies, scope: &Scope<'_>) -> Result<(), Abort> {
+        let Scope { pack, entity, paths, columns } = scope;
+        let personal = PersonalEntries::new(policies, pack, self.snapshot.catalog());
+
+        let ids = self.find_decisions(policies, pack, paths, columns)?;
+        let entries = self.lists(policies, pack, &columns.all, &personal, &ids)?;
+        self.journal(paths, &entries)?;
+        self.ledgers(policies, pack, paths, &personal, &ids)?;
+        self.replies(paths, &ids)?;
+        self.notifications(&pack.name, entity, &ids)?;
+        self.comments(pack, entity)?;
+        self.decisions(&ids)?;
+
+        // The event rows come last, because the totals need their labels when a decision is deleted.
+        self.tables(policies, pack, paths, columns)?;
+        self.send_batch()?;
+        self.lake(policies, pack, columns)
+    }
+
     /// Searches the pack's tables and streams. Those of other packs are skipped, because a column with the
     /// same name may identify a different entity.
     fn tables(
@@ -294,6 +266,10 @@ impl<'v> Search<'_, 'v> {
             |id| policies.iter().any(|policy| policy.event.table == id && policy.trigger.schedule.is_none());
         for id in ids {
             let table = catalog.table(id);
+            if self.spared.contains(&id) || self.matches.held_back.contains(&table.name) {
+                continue;
+            }
+
             let mut columns = key_columns.positions(id, table);
             let mut remedy = Remedy::Delete;
 

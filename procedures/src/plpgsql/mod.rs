@@ -52,7 +52,7 @@ pub(crate) fn compile(
     let mut linked_policies = Vec::new();
     let mut resolve = |name: &str| {
         let callee = resolver(name)?;
-        let routine = routine(callees.len(), &*callee);
+        let routine = routine(callees.len(), &*callee, catalog);
         callees.push(callee);
         linked_policies.push(name.to_string());
         Ok(routine)
@@ -118,7 +118,7 @@ pub(crate) fn compile(
     Ok(procedure.with_key_positions(&[&[clause.parameter], &clause.other_parameters[..]].concat()))
 }
 
-fn routine(id: usize, callee: &dyn Callee) -> Routine {
+fn routine(id: usize, callee: &dyn Callee, catalog: &Catalog) -> Routine {
     let parameters = callee.parameters().iter().enumerate().map(|(position, parameter)| SqlParameter {
         name: parameter.name.to_ascii_lowercase(),
         mode: ParameterMode::In,
@@ -127,11 +127,20 @@ fn routine(id: usize, callee: &dyn Callee) -> Routine {
         token_role: callee.token_role(position),
     });
 
+    let stored_in = (0..callee.parameters().len()).map(|position| callee.stored_in(position));
+    let personal = callee.personal_columns(catalog);
     let columns = callee.columns().iter().enumerate().map(|(position, (name, column_type))| Column {
         declared: callee.returns_token(position).then_some(tollgate_schema::token::TOKEN),
+        is_personal: personal[position],
         ..Column::new(name, (*column_type).into())
     });
-    Routine { id, parameters: parameters.collect(), columns: columns.collect() }
+
+    Routine {
+        id,
+        parameters: parameters.collect(),
+        stored_in: stored_in.collect(),
+        columns: columns.collect(),
+    }
 }
 
 /// Checks the partitioning clause, and determines where the procedure runs.

@@ -400,12 +400,8 @@ fn erasure(result: &ErasureResult) -> String {
     if text.is_empty() {
         text +=
             "no rows found in the pack's tables: the entity is already erased, or the key is misspelled\n";
-    } else if result.are_files_replaced && result.left_on_nodes.is_empty() {
+    } else if result.are_files_replaced {
         text += "verified that no matching rows remain in the pack's tables and streams\n";
-    }
-
-    for node in &result.left_on_nodes {
-        text += &format!("node {node} is unreachable and will rewrite its files when it rejoins\n");
     }
 
     if let Some(name) = &result.cell {

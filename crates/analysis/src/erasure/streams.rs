@@ -39,6 +39,10 @@ pub(super) struct Ownership<'a> {
     /// For each policy that publishes personal data without the key, the columns that identify an event and
     /// their hashes for the subject's events.
     events: Vec<(Vec<usize>, Sorted<1>)>,
+    /// The event tables of those policies.
+    event_tables: Vec<TableId>,
+    /// The commit time before which no stored event identifies the rows of those policies.
+    unidentified_before_us: i64,
 }
 
 impl Ownership<'_> {
@@ -109,14 +113,48 @@ impl<'v> Search<'_, 'v> {
         let searched = Vec::from_iter(searched.filter(|_| self.word.is_some()));
 
         // The groups come first, because the rows are needed to find them if the erasure is interrupted.
-        self.views(id, &ownership)?;
+        // If a view keeps their values, the rows stay too, or the next erasure would overlook that view.
+        let are_rows_needed = self.views(id, &ownership)?;
+        if are_rows_needed {
+            let tables = ownership.event_tables.iter().chain([&id]);
+            self.matches.held_back.extend(tables.map(|table| snapshot.catalog().table(*table).name.clone()));
+        }
+
+        self.count_unidentified(id, &ownership)?;
         self.blank_rows(id, |row| {
             if ownership.is_own(row) {
-                Some(stream.columns.iter().map(blank).collect())
+                (!are_rows_needed).then(|| stream.columns.iter().map(blank).collect())
             } else {
                 redacted(stream, row, &key, &searched)
             }
         })
+    }
+
+    /// Counts the rows whose personal data may be the subject's, but that have neither a key nor an event.
+    fn count_unidentified(&mut self, id: TableId, ownership: &Ownership<'_>) -> Result<(), Abort> {
+        let stream = ownership.stream;
+        let has_value = |row: RowRef<'_>, position: usize| {
+            let value = column_value(stream, row, position);
+            !value.is_null() && value != blank(&stream.columns[position])
+        };
+        let personal = || (0..stream.columns.len()).filter(|position| stream.columns[*position].personal);
+
+        let mut count = 0;
+        for view in self.snapshot.snapshots {
+            let rows = view.stream_read(id, 0, usize::MAX);
+            for (.., row) in rows.take_while(|(_, at_us, _)| *at_us < ownership.unidentified_before_us) {
+                let row = row.row();
+                let has_key = ownership.key_columns.iter().any(|position| has_value(row, *position));
+                let has_personal_data = personal().any(|position| has_value(row, position));
+                count += u64::from(has_personal_data && !has_key && !ownership.is_own(row));
+                self.progress.step()?;
+            }
+        }
+
+        if count > 0 {
+            self.matches.left_in_streams.insert(stream.name.clone(), count);
+        }
+        Ok(())
     }
 
     fn ownership<'t>(
@@ -127,7 +165,14 @@ impl<'v> Search<'_, 'v> {
         columns: &KeyColumns<'_>,
     ) -> Result<Ownership<'t>, Abort> {
         let key_columns = columns.positions(id, stream);
-        let mut ownership = Ownership { stream, key: self.key.clone(), key_columns, events: Vec::new() };
+        let mut ownership = Ownership {
+            stream,
+            key: self.key.clone(),
+            key_columns,
+            events: Vec::new(),
+            event_tables: Vec::new(),
+            unidentified_before_us: i64::MIN,
+        };
 
         for (policy, path) in paths {
             let outputs = policy.outputs.publish.iter().chain(&policy.outputs.alerts);
@@ -135,7 +180,14 @@ impl<'v> Search<'_, 'v> {
                 let is_key_column = |position: &usize| copied_value(&sources[*position]) == Some(path.value);
                 let copies = Vec::from_iter((0..sources.len()).filter(is_key_column));
                 if copies.is_empty() && stream.has_personal() && policy.trigger.schedule.is_none() {
-                    ownership.events.extend(self.own_events(policy, stream, sources, columns)?);
+                    let events = self.own_events(policy, stream, sources, columns)?;
+                    let ttl = self.snapshot.catalog().table(policy.event.table).ttl.as_ref();
+                    let expired_us = ttl.map_or(i64::MIN, |ttl| self.now_us.saturating_sub(ttl.period_us));
+                    let before_us = if events.is_some() { expired_us } else { i64::MAX };
+
+                    ownership.unidentified_before_us = ownership.unidentified_before_us.max(before_us);
+                    ownership.event_tables.push(policy.event.table);
+                    ownership.events.extend(events);
                 }
                 ownership.key_columns.extend(copies);
             }

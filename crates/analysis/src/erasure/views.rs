@@ -5,7 +5,7 @@ use super::{
     streams::Ownership,
     text::{has_key, is_distinctive},
 };
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::{
     catalog::{Aggregate, GroupExpr, TableId, TableKind, ViewDef},
@@ -37,8 +37,9 @@ fn counted_columns(view: &ViewDef) -> impl Iterator<Item = usize> {
 }
 
 impl Search<'_, '_> {
-    /// Deletes the subject's groups, and counts the other groups that retain its data.
-    pub(super) fn views(&mut self, stream: TableId, ownership: &Ownership<'_>) -> Result<(), Abort> {
+    /// Deletes the subject's groups, and counts the other groups that retain its data. Returns whether any
+    /// of that data can be recognized only through the subject's stream rows.
+    pub(super) fn views(&mut self, stream: TableId, ownership: &Ownership<'_>) -> Result<bool, Abort> {
         let snapshot = self.snapshot;
         let catalog = snapshot.catalog();
         let source = catalog.table(stream);
@@ -49,11 +50,11 @@ impl Search<'_, '_> {
 
         let retained =
             views.iter().flat_map(|(.., view)| shown_columns(view).flatten().chain(counted_columns(view)));
-        let personal = retained.filter(|position| {
+        let personal = BTreeSet::from_iter(retained.filter(|position| {
             source.columns.get(*position).is_some_and(|column| column.personal)
                 && !ownership.key_columns.contains(position)
-        });
-        let own_texts = self.unshared_texts(stream, &personal.collect(), ownership)?;
+        }));
+        let own_texts = self.unshared_texts(stream, &personal, ownership)?;
 
         let key = self.key.clone();
         let is_own = |column: Option<usize>, value: Value| match (column, value) {
@@ -63,6 +64,7 @@ impl Search<'_, '_> {
             _ => false,
         };
 
+        let are_rows_needed = Cell::new(false);
         for (id, table, view) in views {
             let shown = Vec::from_iter(shown_columns(view));
             self.remedy_table(
@@ -72,6 +74,9 @@ impl Search<'_, '_> {
                     let position = (0..shown.len())
                         .find(|position| is_own(shown[*position], column_value(table, row, *position)))?;
                     let is_erasable = position < view.groups.len() && catalog.has_erasable_groups(id);
+                    if !is_erasable && shown[position].is_some_and(|column| personal.contains(&column)) {
+                        are_rows_needed.set(true);
+                    }
                     Some(if is_erasable { Remedy::Delete } else { Remedy::Report })
                 },
             )?;
@@ -88,11 +93,12 @@ impl Search<'_, '_> {
                     let groups =
                         snapshot.snapshots.iter().map(|rows| rows.groups_retaining(id, &value)).sum();
                     self.matches.report(table, groups);
+                    are_rows_needed.update(|needed| needed || groups > 0 && personal.contains(&column));
                 }
             }
         }
 
-        Ok(())
+        Ok(are_rows_needed.get())
     }
 
     /// Returns the strings in these columns that only the subject's rows have. Others, such as the name of a

@@ -130,6 +130,7 @@ impl Compiler<'_> {
             let parameter = &routine.parameters[position];
             let value = self.value_as(cursor, &[","], parameter.sql_type)?;
             self.check_token_argument(start, parameter, &value)?;
+            self.track_personal_argument(&routine.stored_in[position], &value);
             if values[position].replace(value).is_some() {
                 return Err(error_at(
                     start,
@@ -151,6 +152,12 @@ impl Compiler<'_> {
         let arguments = arguments.collect::<Result<_>>()?;
         self.program.positional_arguments.push((routine.id, positional_count));
         self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });
-        routine.columns.iter().map(|column| self.allocate_for(column)).collect()
+
+        let results = routine.columns.iter().map(|column| {
+            let slot = self.allocate_for(column)?;
+            self.track_personal_assignment(Binding::Scalar(slot), column.is_personal);
+            Ok(slot)
+        });
+        results.collect()
     }
 }

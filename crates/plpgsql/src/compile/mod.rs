@@ -14,7 +14,7 @@ use personal::PersonalVariables;
 use std::{cell::RefCell, collections::BTreeSet};
 use tokens::{error_at, tokenize};
 use tollgate_schema::{
-    catalog::Catalog,
+    catalog::{Catalog, TableId},
     lexer::{self, Token},
     plpgsql::{ParameterDecl, ParameterMode, Plpgsql},
 };
@@ -30,6 +30,8 @@ pub struct Routine {
     pub id: usize,
     /// The parameters. NULL is passed for an omitted one.
     pub parameters: Vec<SqlParameter>,
+    /// For each parameter, the table columns that store it or a value computed from it.
+    pub stored_in: Vec<Vec<(TableId, usize)>>,
     pub columns: Vec<Column>,
 }
 

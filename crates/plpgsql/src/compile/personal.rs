@@ -2,9 +2,10 @@
 //!
 //! A variable is personal everywhere if any assignment makes it so, because a loop can run that one first.
 
-use super::{Binding, Compiler};
-use crate::program::Slot;
+use super::{Binding, Compiler, token_type::variable_of};
+use crate::program::{Slot, Value};
 use std::collections::BTreeSet;
+use tollgate_schema::catalog::TableId;
 use tollgate_sql::Write;
 
 /// The personal variables of a procedure.
@@ -37,6 +38,22 @@ impl Compiler<'_> {
     pub(super) fn track_personal_assignment(&self, binding: Binding, is_personal: bool) {
         if is_personal && let Binding::Scalar(slot) = binding {
             self.personal.borrow_mut().slots.insert(slot);
+        }
+    }
+
+    /// Like [`Compiler::track_personal_write`], for an argument that a routine stores in these columns.
+    pub(super) fn track_personal_argument(&mut self, stored_in: &[(TableId, usize)], value: &Value) {
+        let catalog = self.catalog;
+        let columns =
+            stored_in.iter().map(|&(id, position)| (catalog.table(id), &catalog.table(id).columns[position]));
+
+        if value.is_personal {
+            let unmasked = columns.filter(|(_, column)| !column.personal && !column.is_token());
+            let names = unmasked.map(|(table, column)| format!("{}.{}", table.name, column.name));
+            self.program.unmasked_columns.extend(names);
+        } else if !stored_in.is_empty() && columns.into_iter().all(|(_, column)| column.personal) {
+            let parameters = self.program.signature.parameters.len();
+            self.personal.borrow_mut().slots.extend(variable_of(value).filter(|slot| *slot < parameters));
         }
     }
 

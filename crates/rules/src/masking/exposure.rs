@@ -198,7 +198,7 @@ impl PersonalNames {
     }
 
     /// Returns whether an output of `policy` can contain a personal value.
-    pub(super) fn includes(&self, policy: &Policy, field: OutputField) -> bool {
+    pub(crate) fn includes(&self, policy: &Policy, field: OutputField) -> bool {
         match field {
             OutputField::Value(index) => self.occurs_in(&policy.event.names[index]),
             OutputField::Computed(key, _) => {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     formats::{event_parameters::Event, prepare, tokens::TokenKey},
-    masking,
+    masking::{self, PersonalNames},
     model::{OutputField, Policies, Policy, hex, with_text_of},
 };
 use smallvec::SmallVec;
@@ -28,7 +28,11 @@ use tollgate_procedures::{
     transaction::AnyTx,
 };
 use tollgate_schema::{
-    catalog::Catalog, mask::PersonalReads, record::column_value, suggest::did_you_mean, types::Type,
+    catalog::{Catalog, TableId},
+    mask::PersonalReads,
+    record::column_value,
+    suggest::did_you_mean,
+    types::Type,
     value::Value,
 };
 use tollgate_storage::{replicated, typed};
@@ -250,6 +254,20 @@ impl Callee for PolicyCallee {
         }
     }
 
+    fn stored_in(&self, position: usize) -> Vec<(TableId, usize)> {
+        let event = &self.policy.event;
+        let mut slots = vec![event.inputs.as_ref().map_or(position, |inputs| inputs.slots[position])];
+        for assignment in event.inputs.iter().flat_map(|inputs| &inputs.assignments) {
+            if assignment.formula.variables.iter().any(|read| slots.contains(read)) {
+                slots.push(assignment.slot);
+            }
+        }
+
+        // The slots after the columns hold fields that are not stored.
+        let stored = slots.into_iter().filter(|slot| *slot < event.parameters.len());
+        stored.filter_map(|slot| Some((event.table, event.column_of(slot)?))).collect()
+    }
+
     fn columns(&self) -> &[(String, Type)] {
         &self.columns
     }
@@ -257,6 +275,12 @@ impl Callee for PolicyCallee {
     fn returns_token(&self, position: usize) -> bool {
         let column = self.policy.outputs.response_columns().nth(position);
         matches!(column, Some((_, OutputField::Value(value))) if self.policy.event.tokens.contains(&value))
+    }
+
+    fn personal_columns(&self, catalog: &Catalog) -> Vec<bool> {
+        let personal = PersonalNames::for_policy(&self.policy, catalog);
+        let fields = self.policy.outputs.response_columns();
+        fields.map(|(_, field)| personal.includes(&self.policy, field)).collect()
     }
 
     fn personal_reads(&self, catalog: &Catalog) -> PersonalReads {

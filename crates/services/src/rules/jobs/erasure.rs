@@ -5,7 +5,7 @@ use super::{Job, PROGRESS_INTERVAL};
 use crate::rules::deployment::active_pack;
 use anyhow::{Result, bail, ensure};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem::take};
 use tollgate_analysis::{
     HistorySnapshot, Progress,
     erasure::{self, Erase, ErasureMatches},
@@ -42,8 +42,6 @@ pub struct ErasureResult {
     pub blanked: BTreeMap<String, u64>,
     /// Whether the log and snapshots were replaced.
     pub are_files_replaced: bool,
-    /// The nodes that are down, which replace their files when they rejoin.
-    pub left_on_nodes: Vec<String>,
     /// The name of this cell, if it is one. The erasure must be repeated in the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cell: Option<String>,
@@ -66,29 +64,22 @@ impl Job {
         self.frees_space = true;
         let mut deleted = BTreeMap::new();
         let mut blanked = BTreeMap::new();
-        let mut left_in_views = BTreeMap::new();
         for _ in 0..SEARCHES_MAX {
-            let matches = self.search_and_delete(pack, request)?;
-            add_counts(&mut deleted, matches.in_tables);
-            add_counts(&mut blanked, matches.blanked);
-
-            // Only the first search knows the values of the stream rows, so a later one can find less.
-            for (view, groups) in matches.left_in_views {
-                left_in_views.entry(view).or_insert(groups);
-            }
+            let mut matches = self.search_and_delete(pack, request)?;
+            add_counts(&mut deleted, take(&mut matches.in_tables));
+            add_counts(&mut blanked, take(&mut matches.blanked));
             if matches.has_changed {
                 continue;
             }
 
             add_counts(&mut blanked, self.blank_dead_letters(&matches.records)?);
-            let left_on_nodes = if request.keep_files { None } else { Some(self.purge()?) };
-            check_nothing_remains(&left_in_views, &matches.left_in_tables, matches.left_in_audit_log)?;
+            let unreachable_nodes = if request.keep_files { Vec::new() } else { self.purge()? };
+            check_nothing_remains(&matches, &unreachable_nodes)?;
 
             return Ok(ErasureResult {
                 deleted,
                 blanked,
-                are_files_replaced: left_on_nodes.is_some(),
-                left_on_nodes: left_on_nodes.unwrap_or_default(),
+                are_files_replaced: !request.keep_files,
                 cell: self.service.router.ring().cell().map(|cell| cell.name.clone()),
             });
         }
@@ -160,21 +151,37 @@ fn add_counts(totals: &mut BTreeMap<String, u64>, counts: BTreeMap<String, u64>)
 }
 
 /// Fails with a description of the data that an erasure cannot remove, if there is any.
-fn check_nothing_remains(
-    in_views: &BTreeMap<String, u64>,
-    in_tables: &BTreeMap<String, u64>,
-    in_audit_log: u64,
-) -> Result<()> {
-    let mut remains = Vec::from_iter(in_views.iter().map(|(view, groups)| {
-        format!("view {view}, in {groups} of its groups; drop the view and create it again")
-    }));
-    remains.extend(in_tables.iter().map(|(table, rows)| {
+fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String]) -> Result<()> {
+    let views = matches.left_in_views.iter().map(|(view, groups)| {
+        format!(
+            "view {view}, in {groups} of its groups; drop the view, erase again, and then create it again"
+        )
+    });
+    let held_back = matches.held_back.iter().map(|name| {
+        format!("{name}, whose rows identify the values in such a view; the next erasure removes them")
+    });
+    let tables = matches.left_in_tables.iter().map(|(table, rows)| {
         format!("table {table}, in a personal column of {rows} of its rows; update or delete them with SQL")
-    }));
-    if in_audit_log > 0 {
+    });
+    let streams = matches.left_in_streams.iter().map(|(stream, rows)| {
+        format!(
+            "possibly stream {stream}, in {rows} of its rows, which have neither the entity's key nor a stored \
+             event; delete its oldest records or drop it, and add the entity's column to the stream"
+        )
+    });
+    let policies = matches.left_in_policies.iter().map(|policy| {
+        format!("possibly the decisions of {policy}, which shares the event table; declare the entity in it")
+    });
+    let nodes = unreachable_nodes.iter().map(|node| {
+        format!("the files of node {node}, which is unreachable; it rewrites them when it rejoins")
+    });
+
+    let mut remains =
+        Vec::from_iter(views.chain(held_back).chain(tables).chain(streams).chain(policies).chain(nodes));
+    if let rows @ 1.. = matches.left_in_audit_log {
         remains.push(format!(
-            "the audit log, in {in_audit_log} of its rows, which cannot be changed; declare the key's column \
-             PERSONAL to keep keys out of future rows"
+            "the audit log, in {rows} of its rows, which cannot be changed; declare the key's column PERSONAL \
+             to keep keys out of future rows"
         ));
     }
 
