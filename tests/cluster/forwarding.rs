@@ -277,6 +277,36 @@ fn long_request_is_not_resubmitted_after_leader_kill() {
 }
 
 #[test]
+fn forwarded_call_does_not_start_after_its_client_has_disconnected() {
+    let sections = "[procedures]\ntime_limit_ms = 8_000\n";
+    let mut cluster = Cluster::start(&Settings { sections, ..Settings::default() });
+    let leader = cluster.leader();
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    let leader = &cluster.nodes[leader];
+    leader.volt_sql("CREATE TABLE marks (id INTEGER)");
+    leader.volt_sql(
+        "CREATE PROCEDURE spin() LANGUAGE plpgsql AS $$
+         BEGIN INSERT INTO marks VALUES (0); LOOP PERFORM COUNT(*) FROM marks; END LOOP; END $$",
+    );
+
+    let mut blocker = leader.connect();
+    let spin = thread::spawn(move || blocker.call("spin", &[]).unwrap());
+    let is_running = || http::get(leader.http, "/api/v1/health").unwrap().body.contains("running_ms");
+    wait::until_true(is_running).expect("the call blocks the partitions");
+
+    let [gone, mut patient] = [1, 2].map(|id| {
+        let mut client = http::PersistentConnection::open(follower.http).unwrap();
+        client.send("/api/v1/procedures/MARKS.insert", &format!(r#"{{"parameters": [{id}]}}"#)).unwrap();
+        client
+    });
+    drop(gone);
+
+    assert!(!spin.join().unwrap().is_success());
+    assert_eq!(patient.receive().unwrap().status, 200);
+    assert_eq!(leader.volt_sql("SELECT SUM(id) FROM marks"), Some(Value::BigInt(2)));
+}
+
+#[test]
 fn postgres_sessions_work_on_every_node_across_leader_change() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);

@@ -7,6 +7,7 @@ use crate::{
     error::{ApiError, Result},
     handlers::Handlers,
     max_age,
+    policies::DEADLINE_MS,
     routing::{Locality, MatchedRoute, Protocol, RetrySafety},
 };
 use axum::{
@@ -44,7 +45,7 @@ use tollgate_node::{
     ports::client::ClientIdentity,
     runtime::executors::LocalCopy,
 };
-use tollgate_registry::Registry;
+use tollgate_registry::{Registry, registry::ProcedureId};
 use tollgate_sys::clock;
 
 /// Connections that have been idle for this long are not reused, because the leader may be about to close
@@ -91,12 +92,24 @@ fn may_read_memory(route: &MatchedRoute<'_>, request: &Request) -> bool {
     request.method() == Method::GET || route.properties.protocol == Protocol::Mcp
 }
 
-/// See [`Ticket::is_bounded`].
-fn is_bounded(route: &MatchedRoute<'_>, path: &str, registry: &Registry) -> bool {
-    let procedure = match route.procedure_name(path) {
+/// Returns the procedure that a request calls, if any.
+fn procedure_of(route: &MatchedRoute<'_>, path: &str, registry: &Registry) -> Option<ProcedureId> {
+    match route.procedure_name(path) {
         Some(name) => registry.find(name),
         None => registry.find_path(path),
-    };
+    }
+}
+
+/// Returns whether a request is dropped once its client has gone. An event with a deadline is not, because
+/// its caller has acted on a fallback.
+fn is_abandonable(route: &MatchedRoute<'_>, parts: &Parts, registry: &Registry) -> bool {
+    let is_call = procedure_of(route, parts.uri.path(), registry).is_some();
+    route.properties.runs_sql || is_call && !parts.headers.contains_key(&DEADLINE_MS)
+}
+
+/// See [`Ticket::is_bounded`].
+fn is_bounded(route: &MatchedRoute<'_>, path: &str, registry: &Registry) -> bool {
+    let procedure = procedure_of(route, path, registry);
     procedure.is_some_and(|id| registry.get(id).procedure.is_bounded) || route.properties.is_bounded
 }
 
@@ -177,11 +190,12 @@ impl Relay {
         loop {
             match self.cluster.route().await.map_err(unroutable)? {
                 Route::Leader(leader) => {
+                    let is_abandonable = is_abandonable(route, parts, &self.context.router.registry());
                     let forward = Box::pin(self.forward(route, leader, parts, &body, identity));
                     // Dropping the request closes its connection, which cancels it on the leader.
                     let response = tokio::select! {
                         response = forward => response?,
-                        () = budget::client_disconnected(), if route.properties.runs_sql => {
+                        () = budget::client_disconnected(), if is_abandonable => {
                             return Err(abandoned());
                         }
                     };
