@@ -181,30 +181,12 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
-      - series: 'tollgate_snapshots_failed_total{job="tollgate",instance="n1"}'
-        values: 0x9 1x20
-    promql_expr_test:
-      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
-      - eval_time: 29m
-        expr: 'count(ALERTS{alertname="TollgateSnapshotFailed",alertstate="firing"})'
-        exp_samples: [{ labels: "{}", value: 1 }]
-  - interval: 1m
-    input_series:
       - series: 'tollgate_recovery_snapshots_refused{job="tollgate",instance="n1"}'
         values: 0x9 1x20
     promql_expr_test:
       - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
       - eval_time: 29m
         expr: 'count(ALERTS{alertname="TollgateSnapshotDamaged",alertstate="firing"})'
-        exp_samples: [{ labels: "{}", value: 1 }]
-  - interval: 1m
-    input_series:
-      - series: 'tollgate_import_state{job="tollgate",instance="n1",import="payments",state="stopped"}'
-        values: 0x9 1x20
-    promql_expr_test:
-      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
-      - eval_time: 29m
-        expr: 'count(ALERTS{alertname="TollgateImportFailing",alertstate="firing"})'
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
@@ -223,15 +205,6 @@ tests:
       - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
       - eval_time: 29m
         expr: 'count(ALERTS{alertname="TollgateImportDeadLetters",alertstate="firing"})'
-        exp_samples: [{ labels: "{}", value: 1 }]
-  - interval: 1m
-    input_series:
-      - series: 'tollgate_export_running{job="tollgate",instance="n1",export="alerts"}'
-        values: 1x9 0x20
-    promql_expr_test:
-      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
-      - eval_time: 29m
-        expr: 'count(ALERTS{alertname="TollgateExportStopped",alertstate="firing"})'
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
@@ -286,10 +259,15 @@ tests:
     input_series:
       - series: 'tollgate_background_failing{job="tollgate",instance="n1",kind="task",name="SWEEP"}'
         values: 0x9 1x20
+      - series: 'tollgate_background_failing{job="tollgate",instance="n1",kind="import",name="payments"}'
+        values: 0x9 1x20
     promql_expr_test:
       - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
       - eval_time: 29m
-        expr: 'count(ALERTS{alertname="TollgateBackgroundWorkFailing",alertstate="firing"})'
+        expr: 'count(ALERTS{alertname="TollgateBackgroundWorkFailing",alertstate="firing",severity="warning"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+      - eval_time: 29m
+        expr: 'count(ALERTS{kind="import",alertstate="firing",severity="critical"})'
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:

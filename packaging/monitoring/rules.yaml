@@ -193,15 +193,6 @@ groups:
           summary: "The {{ $labels.protocol }} port of {{ $labels.instance }} is near its connection limit."
           description: "Check for a client that leaks connections, or raise limits.connections."
           runbook: "docs/operations/runbooks.md#tollgateconnectionsshort"
-      - alert: TollgateSnapshotFailed
-        expr: increase(tollgate_snapshots_failed_total[1h]) > 0
-        labels: { severity: warning }
-        annotations:
-          summary: "A snapshot failed on {{ $labels.instance }}."
-          description: >-
-            The write-ahead log grows until a snapshot succeeds. Check the node's log for the cause, then
-            retry with POST /api/v1/admin/snapshot.
-          runbook: "docs/operations/runbooks.md#tollgatesnapshotfailed"
       - alert: TollgateSnapshotDamaged
         expr: tollgate_recovery_snapshots_refused > 0
         labels: { severity: warning }
@@ -209,15 +200,6 @@ groups:
           summary: "{{ $labels.instance }} found a corrupt snapshot at startup."
           description: "No data was lost, but the disk may be failing. Check its health."
           runbook: "docs/operations/runbooks.md#tollgatesnapshotdamaged"
-      - alert: TollgateImportFailing
-        expr: sum by (job, import) (tollgate_import_state{state=~"waiting|stopped"}) > 0
-        for: 2m
-        labels: { severity: critical }
-        annotations:
-          summary: "Import {{ $labels.import }} is not applying records."
-          description: >-
-            Run `tollgate import status` to see the error.
-          runbook: "docs/operations/runbooks.md#tollgateimportfailing"
       - alert: TollgateImportLagging
         expr: max by (job, import) (tollgate_import_lag_seconds) > 60
         for: 10m
@@ -235,16 +217,6 @@ groups:
           description: >-
             Read the import's dead letters to see the reasons.
           runbook: "docs/operations/runbooks.md#tollgateimportdeadletters"
-      - alert: TollgateExportStopped
-        expr: min by (job, export) (tollgate_export_running) == 0
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: "Export {{ $labels.export }} is not delivering rows."
-          description: >-
-            Run `tollgate export status` to see the last error. Undelivered rows accumulate on
-            disk.
-          runbook: "docs/operations/runbooks.md#tollgateexportstopped"
       - alert: TollgateExportLosesRows
         expr: sum by (job, export) (increase(tollgate_export_lost_rows_total[15m])) > 0
         labels: { severity: critical }
@@ -293,8 +265,9 @@ groups:
           runbook: "docs/operations/runbooks.md#tollgatebackupbehind"
       - alert: TollgateBackgroundWorkFailing
         expr: tollgate_background_failing == 1
-        for: 5m
-        labels: { severity: warning }
+        for: 2m
+        # The events of a failing import get no decisions.
+        labels: { severity: '{{ if eq $labels.kind "import" }}critical{{ else }}warning{{ end }}' }
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.name }} is failing on {{ $labels.instance }}."
           description: "Run `tollgate status` as an administrator, or read the node's log, to see the error."

@@ -164,6 +164,12 @@ const checks = {
     status.service.pack_errors = [{ pack: "shop", file: "pay.toml", line: 7, message: "window too long" }];
     await page.getByText("Pack shop has an error at pay.toml:7: window too long.").first().waitFor();
     status.service.pack_errors = [];
+    status.service.awaits_promotion = true;
+    status.service.failing_work = [{ kind: "task", name: "SWEEP", state: "failing" }];
+    await page.getByText("This restored copy sends no backups").first().waitFor();
+    await page.getByText("The task SWEEP is failing.").first().waitFor();
+    status.service.awaits_promotion = false;
+    status.service.failing_work = [];
     nodes[1] = member(2, "follower", { is_alive: false, is_caught_up: false });
     nodes[2] = member(3, "follower", { impediment: "clock", clock_offset_ms: 4100 });
     await summary(

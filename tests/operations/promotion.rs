@@ -8,6 +8,7 @@ use crate::support::{
 };
 use serde_json::{Value as Json, json};
 use std::{
+    net::TcpListener,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -100,6 +101,29 @@ fn restored_copy_is_silent_across_restarts_and_catches_up_when_promoted() {
     next.restart();
     assert_waiting(&next);
     assert_eq!(next.volt_sql("SELECT COUNT(*) FROM events"), Some(Value::BigInt(5)));
+}
+
+#[test]
+fn restored_copy_does_not_contact_the_brokers_of_its_exports() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    run_original(outside);
+
+    let broker = TcpListener::bind("127.0.0.1:0").unwrap();
+    broker.set_nonblocking(true).unwrap();
+    let address = broker.local_addr().unwrap();
+    let export = format!("[[export]]\nname = \"far\"\nbrokers = \"{address}\"\nstreams = [\"events\"]\n");
+
+    let mut copy = Server::prepare(&lake::settings(export));
+    restore(&copy, outside, &[]);
+    copy.restart();
+    lake::add_events(&copy, 3..5);
+    assert_waiting(&copy);
+    wait::pause(Duration::from_secs(1));
+    assert!(broker.accept().is_err(), "the copy connected to the broker");
+
+    run_cli(&copy, &["promote"]);
+    wait::until_true(|| broker.accept().is_ok()).expect("the export starts");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 // Derives health issues from a node's status. An issue is `{ isCritical, text, remedy, command }`. A critical
 // issue is an outage, or is one failure away from causing one.
 
-import { bytes, dateTime, duration, percent, plural } from "./format.js";
+import { bytes, dateTime, duration, plural } from "./format.js";
 
-/** Fraction of memory or connections in use above which a warning is shown. */
+/** Fraction of connections in use above which a warning is shown. */
 const SHARE_MAX = 0.7;
 
 const critical = (text, remedy, command) => ({ isCritical: true, text, remedy, command });
@@ -30,6 +30,13 @@ export function issuesOf(status) {
       critical("This node has corrupt data.", status.service.scrub.corruption),
     ...outageIssues(status),
     ...status.service.pack_errors.map(packIssue),
+    status.service.awaits_promotion &&
+      warning(
+        "This restored copy sends no backups, exports, webhooks or import offsets.",
+        "Promote it if it replaces the original database.",
+        "tollgate promote",
+      ),
+    ...status.service.failing_work.filter(({ kind }) => !DETAILED_WORK.includes(kind)).map(workIssue),
     ...backupIssues(status.backup),
     ...importIssues(status.imports),
     ...exportIssues(exportsOf(status.exports)),
@@ -43,6 +50,17 @@ function outageIssues({ service, cluster }) {
   if (!service.outage || isExplained) return [];
   return [critical("No decisions are being made.", `Cause: ${service.outage}.`, "tollgate status")];
 }
+
+/** The kinds of background work whose failures are reported from their own, more detailed status. */
+const DETAILED_WORK = ["backup", "import", "export"];
+
+/** Reports background work that is failing or has stopped. */
+const workIssue = ({ kind, name, state }) =>
+  warning(
+    `The ${kind.replace("_", " ")} ${name} ${state === "stopped" ? "has stopped" : "is failing"}.`,
+    "An administrator can see the error.",
+    "tollgate status",
+  );
 
 /** Reports an error in a deployed pack, which keeps running. */
 const packIssue = ({ pack, file, line, message }) =>
@@ -111,9 +129,8 @@ function memberIssues(
   ];
 }
 
-function nodeIssues({ service, machine, process, ports, snapshots, recovery, disk_free_bytes_min }) {
-  const { state, writes_refused, long_calls, admission } = service;
-  const memory = machine.memory_bytes > 0 ? process.resident_bytes / machine.memory_bytes : 0;
+function nodeIssues({ service, machine, ports, snapshots, recovery, disk_free_bytes_min }) {
+  const { state, writes_refused, memory_warning, long_calls, admission } = service;
   const long = ({ procedure, caller, running_ms, cannot_be_ended }) => {
     const call = `A call to ${procedure} from ${caller}`;
     const text = `${call} has been blocking others for ${duration(running_ms)}.`;
@@ -153,9 +170,9 @@ function nodeIssues({ service, machine, process, ports, snapshots, recovery, dis
         `Free up space. Writes are rejected below ${bytes(disk_free_bytes_min)}.`,
       ),
     !writes_refused &&
-      memory > SHARE_MAX &&
+      memory_warning &&
       warning(
-        `This node is using ${percent(memory)} of system memory.`,
+        `This node's ${memory_warning}.`,
         "Delete old rows or add memory to avoid rejected writes.",
       ),
     snapshots.failed > 0 &&
