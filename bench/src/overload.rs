@@ -31,7 +31,7 @@ const CONNECTIONS_MAX: usize = 900;
 const PEAK_CONNECTIONS: usize = 32;
 const CARDS: u32 = 8;
 /// The numbers of earlier payments that the rule compares with each other, from cheap to expensive.
-const WINDOWS: [u32; 8] = [70, 100, 140, 200, 280, 400, 560, 800];
+const WINDOWS: [u32; 14] = [8, 12, 18, 25, 35, 50, 70, 100, 140, 200, 280, 400, 560, 800];
 /// The duration of the phases before and after the overload.
 const PHASE_SECONDS: f64 = 4.0;
 

@@ -50,7 +50,7 @@ impl ClockStatus {
             ),
             Some(TimeFault::Unknown) => format!(
                 "the system clock differs by {jump:+} s from the last time that the node knew before its \
-                 downtime or pause, so it makes no decisions; {remedy}"
+                 downtime, a pause or a change of the clock, so it makes no decisions; {remedy}"
             ),
             Some(TimeFault::BehindData) => format!(
                 "the latest transaction is {ahead} s ahead of the node's clock, so it makes no decisions; \
