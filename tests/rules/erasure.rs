@@ -99,13 +99,17 @@ fn erasure_preserves_decisions_and_points_of_others() {
     assert_eq!(spend("ruth", 3, 100), "PASS");
 
     rules("ledger give wallet.heat ruth 10");
-    let subject = json!({ "entity": "wallet", "key": "ruth", "keep_files": true }).to_string();
-    let reply = server.request(&server.credentials, "POST", "/api/v1/packs/wallet/erase", &subject).unwrap();
-    assert!(reply.body.contains("data remains in:\\nthe audit log, in 2 of its rows"), "{}", reply.body);
+    assert!(rules("erase wallet wallet ruth --keep-files").contains("SPENDS: 1 deleted"));
     assert!(rules("ledger show wallet.heat ruth").contains("ruth has a balance of 0"));
     assert!(run_cli(&server, &["explain", "3"]).contains("BLOCK"));
     assert!(rules("erase wallet device 3 --keep-files").contains("SPENDS: 1 deleted"));
     assert!(rules("ledger show wallet.heat tom").contains("tom has a balance of 70"));
+
+    // The audit log names a list, so this name puts a key there.
+    server.request(&server.credentials, "POST", "/api/v1/lists/tom", "{}").unwrap();
+    let subject = json!({ "entity": "wallet", "key": "tom", "keep_files": true }).to_string();
+    let reply = server.request(&server.credentials, "POST", "/api/v1/packs/wallet/erase", &subject).unwrap();
+    assert!(reply.body.contains("data remains in:\\nthe audit log, in"), "{}", reply.body);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Protection and erasure of the copies of personal columns.
 
 use super::*;
-use crate::support::{files, kafka_client::batch, wait};
+use crate::support::{files, kafka_client::batch};
 use tollgate_protocol::kafka::records::{Batches, Compression};
 
 const SCHEMA: &str = "
@@ -167,8 +167,9 @@ fn procedures_cannot_store_personal_values_unmasked() {
 #[test]
 fn erasure_blanks_all_copies_and_keeps_offsets() {
     let mut server = shop(SCHEMA, POLICY);
-    let invalid = [("ann-account", ANN), ("bob-account", BOB)]
-        .map(|(account, email)| json!({ "account": account, "email": email }).to_string());
+    let invalid =
+        [json!({ "account": "ann-account", "email": ANN }), json!({ "email": ANN }), json!({ "email": BOB })];
+    let invalid = invalid.map(|record| record.to_string());
     kafka(&server, "admin").produce("incoming", 0, batch(&invalid, Compression::None, None).into());
 
     // This also puts the stream's rows in the cache of the Kafka port.
@@ -177,13 +178,13 @@ fn erasure_blanks_all_copies_and_keeps_offsets() {
     assert!(before.iter().all(|records| records[0].1.contains(ANN)), "{before:?}");
 
     let text = printed(&erase_ann(&server), true);
-    assert!(text.contains("DECIDED: 1 blanked") && text.contains("incoming.errors: 1 blanked"), "{text}");
+    assert!(text.contains("DECIDED: 1 blanked") && text.contains("incoming.errors: 2 blanked"), "{text}");
 
     for _ in 0..2 {
         for (topic, before) in topics.into_iter().zip(&before) {
             let after = records(&server, topic);
-            assert!(after[0].0 == 0 && !after[0].1.contains("ann"), "{after:?}");
-            assert_eq!(after[1..], before[1..]);
+            assert!(after[0].0 == 0 && after.iter().all(|(_, value)| !value.contains("ann")), "{after:?}");
+            assert_eq!((after.len(), after.last()), (before.len(), before.last()));
         }
 
         // The shop keeps its tag and its list entry.
@@ -223,13 +224,62 @@ fn erasure_fails_and_names_what_retains_data() {
 
 #[test]
 fn erasure_fails_if_stream_rows_outlive_the_events_that_identify_them() {
-    let schema = SCHEMA.replacen("VARCHAR(99));", "VARCHAR(99)) USING TTL 1 SECONDS ON COLUMN at;", 1);
-    let server = shop(&schema, POLICY);
-    let has_expired = || !sql(&server, "admin", "SELECT * FROM pays").contains(".example");
-    wait::until_true(has_expired).expect("the events expire");
+    let server = shop(SCHEMA, POLICY);
+    run_sql(&server, "DELETE FROM pays WHERE id = 'ann'");
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("possibly stream DECIDED, in 1 of its rows"), "{text}");
+
+    // The old row has no value in the new column.
+    deploy(&server, &SCHEMA.replace("action VARCHAR(8)", "action VARCHAR(8), account VARCHAR(20)"), POLICY);
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("possibly stream DECIDED, in 1 of its rows"), "{text}");
+}
+
+#[test]
+fn erasure_keeps_what_other_customers_share() {
+    let server = shop(&SCHEMA.replace("decided (id VARCHAR(20) NOT NULL, ", "decided ("), POLICY);
+    for (account, id) in [("cat-account", "cat"), ("ann-account", "again")] {
+        administer(
+            &server,
+            "POST",
+            "/pay",
+            &json!({ "account": account, "id": id, "email": BOB, "shop": "S" }),
+        );
+    }
 
     let text = printed(&erase_ann(&server), false);
-    assert!(text.contains("possibly stream DECIDED, in 2 of its rows"), "{text}");
+    assert!(
+        text.contains("possibly stream DECIDED, in 4 of its rows") && text.contains("list emails"),
+        "{text}"
+    );
+    assert!(
+        sql(&server, "admin", &format!("SELECT COUNT(*) FROM decided WHERE email = '{BOB}'"))
+            .contains("[[3]]")
+    );
+
+    let listed = get(&server, "admin", "lists/emails");
+    assert!(listed.contains(BOB) && !listed.contains(ANN), "{listed}");
+}
+
+#[test]
+fn erasure_removes_or_names_the_copies_of_procedures_and_views() {
+    let more = "CREATE STREAM receipts (id VARCHAR(20), email VARCHAR(40) PERSONAL);
+        CREATE TABLE contacts (email VARCHAR(40) PERSONAL);
+        CREATE VIEW shouted (email, n) AS SELECT UPPER(email), COUNT(*) FROM decided GROUP BY UPPER(email);";
+    let server = shop(&format!("{SCHEMA}{more}"), POLICY);
+    run_sql(&server, "CREATE STREAM outside (account VARCHAR(20) PERSONAL)");
+    run_sql(&server, "INSERT INTO outside VALUES ('ann-account')");
+    run_sql(&server, "INSERT INTO receipts SELECT id, email FROM pays");
+    run_sql(&server, "INSERT INTO contacts SELECT email FROM pays");
+
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("table CONTACTS") && text.contains("stream OUTSIDE"), "{text}");
+    assert!(!text.contains("RECEIPTS") && !text.contains("SHOUTED"), "{text}");
+
+    for table in ["receipts", "shouted"] {
+        let rows = sql(&server, "admin", &format!("SELECT * FROM {table}")).to_lowercase();
+        assert!(rows.contains(BOB) && !rows.contains(ANN), "{rows}");
+    }
 }
 
 #[test]

@@ -7,7 +7,9 @@
 mod decisions;
 mod entries;
 mod lake;
+mod ownership;
 mod scope;
+mod strays;
 mod streams;
 mod text;
 mod views;
@@ -23,7 +25,7 @@ use entries::PersonalEntries;
 use scope::{KeyColumns, Scope};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
-use text::{WORD_BYTES_MIN, has_key, has_word, is_distinctive, mentions};
+use text::{WORD_BYTES_MIN, has_key, has_word, mentions};
 use tollgate_casework::{
     comments::{self, CommentKind, words},
     search::indexer,
@@ -50,7 +52,7 @@ use tollgate_rules::{
     runtime::{cases, decision_ids, system_tables::id_of},
 };
 use tollgate_schema::{
-    catalog::{ColumnDef, PackDef, TableDef, TableId},
+    catalog::{PackDef, TableDef, TableId},
     decision_tables::{DecisionRow, DecisionTable},
     fingerprint::fingerprint,
     mask::blank,
@@ -91,6 +93,20 @@ system_call! {
     }
 }
 
+/// The entity to erase.
+pub struct Subject<'a> {
+    entity: &'a str,
+    key: &'a str,
+    /// Its personal strings. They are kept between searches, because the first one deletes their source.
+    texts: BTreeSet<String>,
+}
+
+impl<'a> Subject<'a> {
+    pub fn new(entity: &'a str, key: &'a str) -> Subject<'a> {
+        Subject { entity, key, texts: BTreeSet::new() }
+    }
+}
+
 /// The results of a search for data to erase.
 #[derive(Default)]
 pub struct ErasureMatches {
@@ -103,8 +119,8 @@ pub struct ErasureMatches {
     pub blanked: BTreeMap<String, u64>,
     /// The number of groups per view that retain the subject's data and cannot be deleted.
     pub left_in_views: BTreeMap<String, u64>,
-    /// The number of rows per table that have the key in a personal column, but may be someone else's.
-    pub left_in_tables: BTreeMap<String, u64>,
+    /// The tables, streams and lists that have one of the subject's strings, in rows that may be someone else's.
+    pub strays: BTreeSet<String>,
     /// The number of rows per stream that have personal data of an entity that can no longer be identified.
     pub left_in_streams: BTreeMap<String, u64>,
     /// The streams and tables that keep the subject's rows, which identify its values in those views.
@@ -118,10 +134,9 @@ pub struct ErasureMatches {
 }
 
 impl ErasureMatches {
-    fn report(&mut self, table: &TableDef, rows: u64) {
-        let left = if table.is_view() { &mut self.left_in_views } else { &mut self.left_in_tables };
-        if rows > 0 {
-            *left.entry(table.name.clone()).or_default() += rows;
+    fn report(&mut self, view: &TableDef, groups: u64) {
+        if groups > 0 {
+            *self.left_in_views.entry(view.name.clone()).or_default() += groups;
         }
     }
 }
@@ -132,7 +147,7 @@ enum Remedy {
     Delete,
     /// Keeps a list or ledger entry of another entity, but not its reason.
     ClearReason,
-    /// Only counts the row, which makes the erasure fail.
+    /// Only counts the group of a view, which makes the erasure fail.
     Report,
 }
 
@@ -150,12 +165,14 @@ struct Search<'a, 'v> {
     key: String,
     /// The key to search for in reasons, or `None` if it could occur there by coincidence.
     word: Option<String>,
+    /// See [`Subject::texts`].
+    texts: &'a mut BTreeSet<String>,
     /// The tables whose rows this search must not delete.
     spared: BTreeSet<TableId>,
     matches: ErasureMatches,
 }
 
-/// Passes all data that a pack stores about the entity with this name and key to `delete`, along with that of
+/// Passes all data that a pack stores about the subject to `delete`, along with that of
 /// the packs that share its events. `now_us` must not precede the snapshot.
 ///
 /// # Errors
@@ -165,7 +182,7 @@ pub fn run(
     snapshot: &HistorySnapshot<'_>,
     policies: &Policies,
     pack: &PackDef,
-    (entity, key): (&str, &str),
+    Subject { entity, key, texts }: &mut Subject<'_>,
     now_us: i64,
     delete: Delete<'_>,
     progress: &mut dyn Progress,
@@ -180,17 +197,15 @@ pub fn run(
     let keys = own.spellings(key)?;
     let fields = own.columns.all.iter().map(|name| name.to_string()).collect();
     let (others, left_in_policies) = own.in_other_packs(policies, catalog)?;
-    let mut matches = ErasureMatches {
-        fingerprint: fingerprint(catalog),
-        records: RecordFilter { keys: keys.clone(), fields },
-        left_in_policies,
-        ..ErasureMatches::default()
-    };
+    let mut matches =
+        ErasureMatches { fingerprint: fingerprint(catalog), left_in_policies, ..ErasureMatches::default() };
 
     // The other packs come first, and leave the shared event rows to the last search.
     let shared = own.columns.tables(catalog, pack)?;
+    let mut searched = BTreeSet::new();
     let scopes = others.iter().map(|scope| (scope, shared.clone())).chain([(&own, BTreeSet::new())]);
     for (scope, spared) in scopes {
+        searched.extend(scope.columns.tables(catalog, scope.pack)?);
         for key in &keys {
             let mut search = Search {
                 now_us,
@@ -201,18 +216,22 @@ pub fn run(
                 progress: &mut *progress,
                 key: key.clone(),
                 word: is_searchable_in_reasons(key, scope.pack).then(|| key.clone()),
+                texts: &mut *texts,
                 spared: spared.clone(),
                 matches,
             };
 
             search.pack(policies, scope)?;
             if std::ptr::eq(scope, &own) {
-                search.audit_log()?;
+                search.verify(policies, scope, &searched)?;
             }
             matches = search.matches;
         }
     }
 
+    // An email address identifies a person as well as a key does.
+    let addresses = texts.iter().filter(|text| text.contains('@') && !text.contains(' ')).cloned();
+    matches.records = RecordFilter { keys: addresses.chain(keys).collect(), fields };
     Ok(matches)
 }
 
@@ -228,6 +247,8 @@ impl<'v> Search<'_, 'v> {
     fn pack(&mut self, policies: &Policies, scope: &Scope<'_>) -> Result<(), Abort> {
         let Scope { pack, entity, paths, columns } = scope;
         let personal = PersonalEntries::new(policies, pack, self.snapshot.catalog());
+        let texts = self.personal_texts(scope)?;
+        self.texts.extend(texts);
 
         let ids = self.find_decisions(policies, pack, paths, columns)?;
         let entries = self.lists(policies, pack, &columns.all, &personal, &ids)?;
@@ -239,61 +260,51 @@ impl<'v> Search<'_, 'v> {
         self.decisions(&ids)?;
 
         // The event rows come last, because the totals need their labels when a decision is deleted.
-        self.tables(policies, pack, paths, columns)?;
+        self.tables(scope)?;
         self.send_batch()?;
         self.lake(policies, pack, columns)
     }
 
-    /// Searches the pack's tables and streams. Those of other packs are skipped, because a column with the
-    /// same name may identify a different entity.
-    fn tables(
+    /// Looks for the data that an erasure cannot remove, once nothing else is left.
+    fn verify(
         &mut self,
         policies: &Policies,
-        pack: &PackDef,
-        paths: &[(&Policy, &EntityPath)],
-        key_columns: &KeyColumns<'_>,
+        scope: &Scope<'_>,
+        searched: &BTreeSet<TableId>,
     ) -> Result<(), Abort> {
+        if self.matches.has_changed {
+            return Ok(());
+        }
+
+        self.strays(policies, scope, searched)?;
+        self.audit_log()
+    }
+
+    /// Searches the pack's tables and streams. Those of other packs are skipped, because a column with the
+    /// same name may identify a different entity.
+    fn tables(&mut self, scope: &Scope<'_>) -> Result<(), Abort> {
         let catalog = self.snapshot.catalog();
         let key = self.key.clone();
 
         // The streams come first, because some of their rows are found through the event rows.
-        let ids = key_columns.tables(catalog, pack)?;
+        let ids = scope.columns.tables(catalog, scope.pack)?;
         for &id in ids.iter().filter(|id| catalog.table(**id).is_stream()) {
-            self.stream(id, paths, key_columns)?;
+            self.stream(id, scope)?;
         }
 
-        let has_events =
-            |id| policies.iter().any(|policy| policy.event.table == id && policy.trigger.schedule.is_none());
         for id in ids {
             let table = catalog.table(id);
-            if self.spared.contains(&id) || self.matches.held_back.contains(&table.name) {
+            let columns = scope.columns.positions(id, table);
+            let is_kept = self.spared.contains(&id) || self.matches.held_back.contains(&table.name);
+            if is_kept || columns.is_empty() || table.is_view() || table.is_stream() {
                 continue;
             }
 
-            let mut columns = key_columns.positions(id, table);
-            let mut remedy = Remedy::Delete;
-
-            // A procedure may have copied the key to a column of another name. Only the user can tell whose
-            // row that is. An event table has no such copies, and is too large to scan.
-            if columns.is_empty() && is_distinctive(&key) && !has_events(id) {
-                let is_copy = |column: &ColumnDef| {
-                    column.personal && matches!(column.column_type, Type::Varchar { .. })
-                };
-                columns
-                    .extend((0..table.columns.len()).filter(|position| is_copy(&table.columns[*position])));
-                remedy = Remedy::Report;
-            }
-
-            if !columns.is_empty() && !table.is_view() && !table.is_stream() {
-                let has_key = |row: RowRef<'_>| {
-                    columns.iter().any(|column| is_key(&column_value(table, row, *column), &key))
-                };
-                self.remedy_table(
-                    id,
-                    |_, reader| disk_rows_with_key(reader, table, &columns, &key),
-                    |_, row| has_key(row).then_some(remedy),
-                )?;
-            }
+            self.indexed_table(
+                id,
+                |_, reader| disk_rows_with_key(reader, table, &columns, &key),
+                |_, row| columns.iter().any(|column| is_key(&column_value(table, row, *column), &key)),
+            )?;
         }
 
         Ok(())

@@ -21,7 +21,7 @@ use tollgate_node::{
     },
 };
 use tollgate_protocol::volt::login::PasswordHash;
-use tollgate_rules::{masking, model};
+use tollgate_rules::masking;
 use tollgate_schema::mask;
 use tollgate_sys::clock;
 
@@ -29,8 +29,8 @@ pub const SESSION_COOKIE: &str = "tollgate_session";
 
 /// A request as shown in the audit log.
 ///
-/// Auditors must not see personal data, and the path does not identify the kind of entity that a key belongs
-/// to. All keys are therefore masked if any policy has a personal key.
+/// Entity keys are always masked, because no erasure can remove them from the log. Auditors must not see
+/// personal data, so the IDs of decisions are masked too if any policy has a personal key or ID.
 pub(crate) struct Action<'a> {
     pub(crate) context: &'a HttpContext,
     pub(crate) route: &'a MatchedRoute<'a>,
@@ -53,18 +53,17 @@ impl Action<'_> {
         }
     }
 
-    /// Returns whether the route's subject, which is `key`, must be masked.
-    fn is_personal(&self, key: &str) -> bool {
+    /// Returns whether the route's subject must be masked.
+    fn is_subject_masked(&self) -> bool {
         let registry = self.context.router.registry();
-        registry.policies().iter().any(|policy| {
-            let has_personal_key = || masking::has_personal_key_or_id(policy, registry.catalog());
-            match self.route.properties.subject {
-                Subject::Decision => has_personal_key(),
-                // A tokenized value can be shorter than a card number, such as a phone number.
-                Subject::Entity => has_personal_key() || (policy.has_tokens() && may_be_untokenized(key)),
-                Subject::Procedure | Subject::Other => false,
-            }
-        })
+        match self.route.properties.subject {
+            Subject::Entity => true,
+            Subject::Decision => registry
+                .policies()
+                .iter()
+                .any(|policy| masking::has_personal_key_or_id(policy, registry.catalog())),
+            Subject::Procedure | Subject::Other => false,
+        }
     }
 }
 
@@ -74,7 +73,7 @@ impl fmt::Display for Action<'_> {
         let format_segment = |(index, segment): (usize, &str)| {
             // An API key can be given in place of its name.
             let is_secret = segment.starts_with(KEY_PREFIX);
-            if is_secret || (subject_segments.contains(&index) && self.is_personal(segment)) {
+            if is_secret || (subject_segments.contains(&index) && self.is_subject_masked()) {
                 mask::text(segment)
             } else {
                 format!("{:.100}", tollgate_schema::redact::text(&format!("{segment:.300}")))
@@ -84,10 +83,6 @@ impl fmt::Display for Action<'_> {
         let segments: Vec<_> = self.path.split('/').take(10).enumerate().map(format_segment).collect();
         write!(f, "{} {}", self.method, segments.join("/"))
     }
-}
-
-fn may_be_untokenized(key: &str) -> bool {
-    !model::is_token(key) && key.bytes().filter(u8::is_ascii_digit).count() >= 7
 }
 
 fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -1,7 +1,7 @@
 //! Searches the entries of lists and ledgers.
 
 use super::{
-    DecisionIds, Remedy, Search, encode,
+    DecisionIds, Remedy, Search, encode, rows_of,
     text::{is_distinctive, mentions},
 };
 use std::{cell::RefCell, collections::BTreeSet};
@@ -89,6 +89,8 @@ impl Search<'_, '_> {
             keys.extend(forms.map(|entry| (list.name.clone(), entry)));
         }
 
+        let texts = self.texts.clone();
+        let shared = &self.shared_entries(decisions)? - &keys;
         let erased = RefCell::new(keys.clone());
         let remedy = |list: &str, entry: &str, decision: Option<&[u8]>, reason: Option<&str>| {
             if keys.iter().any(|(name, form)| name == list && form == entry) {
@@ -96,9 +98,10 @@ impl Search<'_, '_> {
             }
 
             decision.filter(|id| decisions.contains(id))?;
-            let is_personal = personal.lists.contains(list);
-            if is_personal {
-                erased.borrow_mut().insert((list.to_string(), entry.to_string()));
+            let is_personal = personal.lists.contains(list) || texts.contains(entry);
+            let name = (list.to_string(), entry.to_string());
+            if is_personal && !shared.contains(&name) {
+                erased.borrow_mut().insert(name);
             }
             personal.remedy(is_personal || mentions(reason, word.as_deref()), reason)
         };
@@ -118,6 +121,10 @@ impl Search<'_, '_> {
                 |_, row| {
                     if id == TollgateLists::ID {
                         let row = TollgateListsRef::from(row);
+                        if shared.contains(&(row.list().to_string(), row.entry().to_string())) {
+                            return row.reason().map(|_| Remedy::ClearReason);
+                        }
+
                         let decision = lists::decision_of(row.author());
                         remedy(row.list(), row.entry(), decision.as_ref().map(|id| &id[..]), row.reason())
                     } else if id == TollgateFormerEntries::ID {
@@ -133,6 +140,48 @@ impl Search<'_, '_> {
         }
 
         Ok(erased.into_inner())
+    }
+
+    /// Returns the list and the text of each entry that the subject's decisions have only extended, and that
+    /// someone else still needs.
+    fn shared_entries(&mut self, decisions: &DecisionIds) -> Result<BTreeSet<(String, String)>, Abort> {
+        let snapshot = self.snapshot;
+        let is_subjects =
+            |author: Option<&str>| lists::decision_of(author).is_some_and(|id| decisions.contains(&id));
+
+        let current = snapshot.tables.table_id(TollgateLists::ID);
+        let mut added = BTreeSet::new();
+        for row in snapshot.snapshots_for(current).iter().flat_map(|view| view.stream_rows(current)) {
+            let row = TollgateListsRef::from(row.row());
+            self.progress.step()?;
+            if is_subjects(row.author()) {
+                added.insert((row.list().to_string(), row.entry().to_string()));
+            }
+        }
+
+        let archive = snapshot.tables.table_id(TollgateFormerEntries::ID);
+        let column = snapshot.catalog().table(archive).column("ENTRY");
+        let forms = BTreeSet::from_iter(added.iter().map(|(_, entry)| encode(entry.as_bytes())));
+        let mut shared = BTreeSet::new();
+        for view in snapshot.snapshots_for(archive).iter().filter(|_| !added.is_empty()) {
+            let versions = rows_of(view, archive, |reader| {
+                let with_entry = reader.disk_lookup(column?)?;
+                Some(Box::new(forms.iter().flat_map(move |form| with_entry(form))))
+            });
+
+            for row in versions {
+                let version = TollgateFormerEntriesRef::from(row.row());
+                let lasts = version.was_removed() == 0 && version.until() > Some(self.now_us);
+                if lasts && !is_subjects(version.author()) {
+                    shared.extend(
+                        added.get(&(version.list().to_string(), version.entry().to_string())).cloned(),
+                    );
+                }
+                self.progress.step()?;
+            }
+        }
+
+        Ok(shared)
     }
 
     pub(super) fn ledgers(

@@ -119,7 +119,7 @@ pub enum Subject {
     Procedure,
     /// A decision ID or an event ID, which the audit log masks if it can be personal.
     Decision,
-    /// An entity key, which the audit log masks if it can be personal or untokenized.
+    /// An entity key, which the audit log masks.
     Entity,
     Other,
 }

@@ -15,6 +15,7 @@ impl Harness {
         let now_us = self.0.now_us;
         let mut delete = |call: erasure::Erase| self.0.call_system(&call);
 
+        let subject = &mut erasure::Subject::new(subject.0, subject.1);
         let found =
             erasure::run(&history, &policies, pack, subject, now_us, &mut delete, &mut NoProgress).unwrap();
         found.in_tables.into_keys().collect()

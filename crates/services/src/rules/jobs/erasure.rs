@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, mem::take};
 use tollgate_analysis::{
     HistorySnapshot, Progress,
-    erasure::{self, Erase, ErasureMatches},
+    erasure::{self, Erase, ErasureMatches, Subject},
 };
 use tollgate_cluster::consensus::Consensus;
 use tollgate_procedures::Abort;
@@ -64,8 +64,9 @@ impl Job {
         self.frees_space = true;
         let mut deleted = BTreeMap::new();
         let mut blanked = BTreeMap::new();
+        let mut subject = Subject::new(&request.entity, &request.key);
         for _ in 0..SEARCHES_MAX {
-            let mut matches = self.search_and_delete(pack, request)?;
+            let mut matches = self.search_and_delete(pack, &mut subject)?;
             add_counts(&mut deleted, take(&mut matches.in_tables));
             add_counts(&mut blanked, take(&mut matches.blanked));
             if matches.has_changed {
@@ -87,11 +88,7 @@ impl Job {
         bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)
     }
 
-    fn search_and_delete(
-        &mut self,
-        pack: &str,
-        Erasure { entity, key, .. }: &Erasure,
-    ) -> Result<ErasureMatches> {
+    fn search_and_delete(&mut self, pack: &str, subject: &mut Subject<'_>) -> Result<ErasureMatches> {
         let (views, registry) = self.snapshot()?;
         let pack = active_pack(&registry, pack)?;
         let history = HistorySnapshot::new(&views, self.scratch());
@@ -105,7 +102,6 @@ impl Job {
             result.map_err(|error| Abort::user(failure.insert(error).to_string()))
         };
 
-        let subject = (entity.as_str(), key.as_str());
         erasure::run(&history, registry.policies(), pack, subject, clock::wall_us(), &mut delete, self)
             .map_err(|error| failure.unwrap_or_else(|| error.into()))
     }
@@ -160,13 +156,16 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
     let held_back = matches.held_back.iter().map(|name| {
         format!("{name}, whose rows identify the values in such a view; the next erasure removes them")
     });
-    let tables = matches.left_in_tables.iter().map(|(table, rows)| {
-        format!("table {table}, in a personal column of {rows} of its rows; update or delete them with SQL")
+    let strays = matches.strays.iter().map(|place| {
+        format!(
+            "{place}, which has the key or a personal value of this entity; check it now and remove what is not \
+             someone else's, because a repeated erasure knows only the key"
+        )
     });
     let streams = matches.left_in_streams.iter().map(|(stream, rows)| {
         format!(
-            "possibly stream {stream}, in {rows} of its rows, which have neither the entity's key nor a stored \
-             event; delete its oldest records or drop it, and add the entity's column to the stream"
+            "possibly stream {stream}, in {rows} of its rows, which have neither a key nor the ID of a stored \
+             event; publish to a new stream that has the entity's column, and drop this one"
         )
     });
     let policies = matches.left_in_policies.iter().map(|policy| {
@@ -177,12 +176,9 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
     });
 
     let mut remains =
-        Vec::from_iter(views.chain(held_back).chain(tables).chain(streams).chain(policies).chain(nodes));
+        Vec::from_iter(views.chain(held_back).chain(strays).chain(streams).chain(policies).chain(nodes));
     if let rows @ 1.. = matches.left_in_audit_log {
-        remains.push(format!(
-            "the audit log, in {rows} of its rows, which cannot be changed; declare the key's column PERSONAL \
-             to keep keys out of future rows"
-        ));
+        remains.push(format!("the audit log, in {rows} of its rows, which cannot be changed"));
     }
 
     ensure!(remains.is_empty(), "everything else was erased, but data remains in:\n{}", remains.join("\n"));
