@@ -462,3 +462,23 @@ fn retry_is_recognized_whatever_a_deployment_computes_from_it() {
     let total = [Value::from("SELECT SUM(amount) FROM payments")];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &total), Some(Value::BigInt(2)));
 }
+
+#[test]
+fn limit_on_a_new_computed_column_needs_its_own_deployment() {
+    let Fixture { server, .. } = &start();
+    let deploy = |summed: &str| {
+        let schema = SCHEMA.replace("VARCHAR(16 BYTES)", "VARCHAR(16 BYTES),\n  euros BIGINT");
+        let rules = policy(LIMIT).replace("[entities]", "inputs = { euros = 'amount * 2' }\n[entities]");
+        let when = format!("user.payments.within(\"1d\").sum(p, p.{summed}) > 1000");
+        let rules = format!("{rules}\n[[rule]]\nname = 'daily'\nwhen = '{when}'\naction = 'REFUSE'");
+        server
+            .post("/api/v1/packs/limits", &json!({ "files": { "schema.sql": schema, "limit.toml": rules } }))
+    };
+
+    let refused = deploy("euros");
+    assert!(refused.body.contains("breaking changes") && refused.body.contains("new computed column euros"));
+    for summed in ["amount", "euros"] {
+        let reply = deploy(summed);
+        assert_eq!(reply.status, 200, "{}", reply.body);
+    }
+}

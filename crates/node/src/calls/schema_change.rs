@@ -588,6 +588,7 @@ pub fn breaking_changes(
     let mut found = Vec::from_iter(ddl::breaking_changes(before, change.after()));
     let after = change.after().policies();
     found.extend(change_warnings::breaking_changes(policies, &after));
+    found.extend(change_warnings::unfilled_columns(policies, &after, change.after()));
     found.extend(change_warnings::renamed_rules(policies, &after, suppressed_rules));
 
     (!found.is_empty()).then(|| format!("breaking changes:\n- {}", found.join("\n- ")))

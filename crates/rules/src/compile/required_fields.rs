@@ -127,7 +127,7 @@ impl PolicyCompiler<'_> {
             let message = format!(
                 "`{text}` skips every earlier event whose key is not in the file; store the result with each \
                  event, in a column that [event.inputs] computes, and read that column; or, if the file lists \
-                 only some keys, give the others a value with coalesce"
+                 only some keys, give the others a value with coalesce, but not a rate of 0"
             );
             self.diagnostics.mistake(offset, message);
         }

@@ -3,7 +3,7 @@
 use crate::model::{Matching, Policies, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_cel::{Operand, format_duration};
-use tollgate_schema::catalog::TableId;
+use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
 /// Returns the warnings for replacing `policies` with `after`, including the breaking changes.
 pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
@@ -75,6 +75,46 @@ fn changed_inputs(policies: &Policies, after: &Policies, of_keys: bool) -> impl 
              windows, lists and retries may not match them",
             old.id.full_name
         ))
+    })
+}
+
+/// Describes the new computed columns that rules read from earlier events, which have no value there. This is
+/// a breaking change, because a limit on such a column would start again from zero.
+pub fn unfilled_columns(policies: &Policies, after: &Policies, catalog: &Catalog) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for new in after.iter() {
+        let event = &new.event;
+        let Some(old) = policies.iter().find(|old| old.event.table_name == event.table_name) else {
+            continue;
+        };
+        let table = catalog.table(event.table);
+
+        for assignment in event.inputs.iter().flat_map(|inputs| &inputs.assignments) {
+            let name = &event.names[assignment.slot];
+            let is_new = !old.event.column_names.contains(name);
+            if is_new && event.column_of(assignment.slot).is_some_and(|column| reads_past(new, table, column))
+            {
+                warnings.push(format!(
+                    "{} reads the new computed column {name} from earlier events, which have no value there, so \
+                     its limits would not count them; first deploy the column with the old rules, fill it with \
+                     UPDATE, and then deploy the new rules",
+                    new.id.full_name
+                ));
+            }
+        }
+    }
+
+    warnings
+}
+
+/// Returns whether a policy reads a column of its event table, which is `table`, from a history.
+fn reads_past(policy: &Policy, table: &TableDef, column: usize) -> bool {
+    policy.sources.entities.iter().enumerate().any(|(entity, path)| {
+        let mut histories = path.histories.iter().enumerate();
+        histories.any(|(history, source)| {
+            source.table == policy.event.table
+                && policy.logic.program.reads_column((entity, history), table, column)
+        })
     })
 }
 

@@ -343,6 +343,11 @@ impl DeployRequest {
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(tollgate_rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(change_warnings::find(registry.policies(), &policies));
+            warnings.extend(change_warnings::unfilled_columns(
+                registry.policies(),
+                &policies,
+                change.after(),
+            ));
 
             // Only a rollback can activate a pack that has faults.
             let faults = mistakes::faults(change.after()).filter(|fault| fault.pack == pack.name);
