@@ -3,7 +3,7 @@
 //! The node measures its memory periodically. In between, transactions subtract their own growth, so that a
 //! fast load cannot overshoot.
 
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use tollgate_registry::registry::WriteClass;
 use tollgate_storage::{Growth, GrowthLimit};
 
@@ -29,11 +29,17 @@ const AMPLE_BYTES: i64 = 2 << 30;
 pub struct MemoryBudget {
     limit_bytes: AtomicI64,
     free_bytes: AtomicI64,
+    /// The memory left until the kernel kills the process.
+    spare_bytes: AtomicUsize,
 }
 
 impl Default for MemoryBudget {
     fn default() -> MemoryBudget {
-        MemoryBudget { limit_bytes: AtomicI64::new(0), free_bytes: AtomicI64::new(i64::MAX) }
+        MemoryBudget {
+            limit_bytes: AtomicI64::new(0),
+            free_bytes: AtomicI64::new(i64::MAX),
+            spare_bytes: AtomicUsize::new(usize::MAX),
+        }
     }
 }
 
@@ -46,6 +52,16 @@ impl MemoryBudget {
     pub fn update(&self, limit_bytes: u64, free_bytes: u64) {
         self.limit_bytes.store(limit_bytes.try_into().unwrap_or(i64::MAX), Relaxed);
         self.free_bytes.store(free_bytes.try_into().unwrap_or(i64::MAX), Relaxed);
+    }
+
+    /// Sets the memory that is left in the machine or cgroup.
+    pub fn set_spare_bytes(&self, bytes: u64) {
+        self.spare_bytes.store(bytes.try_into().unwrap_or(usize::MAX), Relaxed);
+    }
+
+    /// Returns the memory that a transaction can take briefly, even if it frees space in the end.
+    pub fn spare_bytes(&self) -> usize {
+        self.spare_bytes.load(Relaxed)
     }
 
     /// Returns the memory that bulk writes may still take.

@@ -783,6 +783,11 @@ fn check_usage(
     if limit > 0 {
         core.router.memory_budget().update(limit, free_bytes);
     }
+    if usage.fatal_bytes > 0 {
+        core.router
+            .memory_budget()
+            .set_spare_bytes(usage.fatal_bytes.saturating_sub(usage.used_bytes(limit)));
+    }
 
     // A flush needs memory before it frees any. Backpressure already delays writes at that point, so a brief
     // excess is tolerated while the disk tier holds more than its minimum.

@@ -10,7 +10,7 @@ use crate::{
     datum::bytes_of,
     error::Result,
     execute::{Context, scan::StoredRow, sort},
-    limits::RETURNED_BYTES_MAX,
+    limits::{CHANGED_BYTES_MAX, RETURNED_BYTES_MAX},
     plan::{Path, Placement},
     write::{Action, Change, FoundRow},
 };
@@ -26,6 +26,10 @@ use tollgate_storage::{PageNumber, ReadSnapshot, Store, tier::TableReader};
 /// Extra rows collected beyond a LIMIT, to replace matches that are modified concurrently.
 const SPARE_ROWS: usize = 1_000;
 
+/// The memory that a changed byte can take until it has committed: in the matches and their copy, the undo
+/// records, the effects and the log, with a margin.
+const COPIES_OF_CHANGES: usize = 6;
+
 /// The statements of one transaction and the rows matched for them so far.
 pub struct Transaction {
     statements: Vec<(BoundStatement, Vec<MatchedRows>)>,
@@ -34,6 +38,8 @@ pub struct Transaction {
     single_partition: Option<u16>,
     /// Snapshots from the latest prescan, in partition order.
     snapshots: Vec<ReadSnapshot>,
+    /// The size of no changes, with the transaction's limit.
+    empty_size: ChangeSize,
 }
 
 /// The result of one statement of a transaction.
@@ -89,6 +95,8 @@ struct Search<'s, 'c> {
     change: &'s Change,
     table: &'s TableDef,
     limit: Option<usize>,
+    /// The size of the matches in the partitions that have been updated.
+    size: ChangeSize,
     context: Context<'c>,
     rows_scanned: usize,
 }
@@ -105,7 +113,13 @@ impl Transaction {
             PartitionScope::All => None,
         };
 
-        Transaction { statements, position: 0, single_partition, snapshots: Vec::new() }
+        let empty_size = ChangeSize::default();
+        Transaction { statements, position: 0, single_partition, snapshots: Vec::new(), empty_size }
+    }
+
+    /// Lowers the limit on the size of the changes, so that they fit in `spare_bytes` of memory.
+    pub fn fit_in(&mut self, spare_bytes: usize) {
+        self.empty_size.bytes_max = (spare_bytes / COPIES_OF_CHANGES).clamp(1 << 20, CHANGED_BYTES_MAX);
     }
 
     /// Returns the transaction's partition, or `None` for a multi-partition transaction.
@@ -146,7 +160,8 @@ impl Transaction {
             let Some((write, change)) = prescannable_change(statement) else { continue };
             self.position = position;
 
-            let mut search = Search::new(write, change, snapshots[0].catalog(), environment)?;
+            let mut search =
+                Search::new(write, change, self.empty_size, snapshots[0].catalog(), environment)?;
             let readers = snapshots.iter().map(|snapshot| snapshot.reader(write.table));
             search.update(matched, readers, &self.snapshots)?;
             rows_scanned += search.rows_scanned;
@@ -179,7 +194,7 @@ impl Transaction {
         environment: &mut Environment<'_>,
     ) -> Result<Vec<Outcome>> {
         let mut outcomes = Vec::new();
-        let mut size = ChangeSize::default();
+        let mut size = self.empty_size;
         let mut bytes = 0;
 
         for (position, (statement, matched)) in self.statements.iter().enumerate() {
@@ -193,7 +208,9 @@ impl Transaction {
             let count = match (&**statement, prescannable_change(statement)) {
                 (_, Some((write, change))) => {
                     let matched = matched.clone();
-                    let found = finish_search(write, change, matched, &self.snapshots, stores, &mut bound)?;
+                    let search =
+                        Search::new(write, change, self.empty_size, stores[0].catalog(), &mut bound)?;
+                    let found = finish_search(search, matched, &self.snapshots, stores)?;
                     write.apply(found, stores, &mut size, &mut rows)?
                 }
                 (Statement::Write(write), _) => {
@@ -265,13 +282,12 @@ impl Statement {
 
 /// Brings the rows that were matched in `snapshots` up to date, and returns those to modify.
 fn finish_search(
-    write: &Write,
-    change: &Change,
+    mut search: Search<'_, '_>,
     mut matched: Vec<MatchedRows>,
     snapshots: &[ReadSnapshot],
     stores: &[&mut Store],
-    environment: &mut Environment<'_>,
 ) -> Result<Vec<FoundRow>> {
+    let Search { write, change, .. } = search;
     let was_flushed = |(store, before): (&&mut Store, &ReadSnapshot)| {
         store.has_disk_rows(write.table)
             && !store.reader(write.table).is_same_generation(before.reader(write.table))
@@ -281,7 +297,6 @@ fn finish_search(
         return Err(SqlError::new(ErrorKind::Conflict, message));
     }
 
-    let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
     search.update(&mut matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
 
     let limit = search.limit.unwrap_or(usize::MAX);
@@ -319,12 +334,13 @@ impl<'s, 'c> Search<'s, 'c> {
     fn new(
         write: &'s Write,
         change: &'s Change,
+        size: ChangeSize,
         catalog: &'s Catalog,
         environment: &'c mut Environment<'_>,
     ) -> Result<Self> {
         let mut context = Context::new(write.frame, Partitions::Snapshots(&[]), environment);
         let limit = sort::count(&change.limit, &mut context)?;
-        Ok(Search { write, change, table: catalog.table(write.table), limit, context, rows_scanned: 0 })
+        Ok(Search { write, change, table: catalog.table(write.table), limit, size, context, rows_scanned: 0 })
     }
 
     /// Brings the matches found in the snapshots `before` up to date with the pages in `now`. A replicated
@@ -337,16 +353,15 @@ impl<'s, 'c> Search<'s, 'c> {
     ) -> Result<()> {
         let is_replicated = matches!(self.change.scan.placement, Placement::Replicated);
         matched.resize_with(if is_replicated { 1 } else { now.len() }, MatchedRows::default);
-        let mut size = ChangeSize::default();
 
         for (partition, (matched, now)) in matched.iter_mut().zip(now).enumerate() {
             let before = before.get(partition).map(|snapshot| snapshot.reader(self.write.table));
             self.update_partition(partition, matched, now, before)?;
-            size.rows += matched.rows.len();
-            size.bytes += matched.bytes;
+            self.size.rows += matched.rows.len();
+            self.size.bytes += matched.bytes;
         }
 
-        if self.limit.is_none() { self.write.check(size, self.table) } else { Ok(()) }
+        if self.limit.is_none() { self.write.check(self.size, self.table) } else { Ok(()) }
     }
 
     fn update_partition(
@@ -363,9 +378,14 @@ impl<'s, 'c> Search<'s, 'c> {
         }
 
         matched.bytes = matched.rows.iter().map(|(_, row)| row.bytes()).sum();
-        let rows_max = match self.limit {
-            Some(limit) if self.change.order.is_empty() => limit.saturating_add(SPARE_ROWS),
-            _ => usize::MAX,
+        let earlier = self.size;
+        let limit = self.limit.unwrap_or(usize::MAX);
+
+        // Spare rows must not make a statement fail whose own rows are within the size limit.
+        let is_enough = |matched: &MatchedRows| {
+            let spare_rows = (earlier.rows + matched.rows.len()).checked_sub(limit);
+            let is_large = earlier.bytes + matched.bytes >= earlier.bytes_max / 4 * 3;
+            self.change.order.is_empty() && spare_rows.is_some_and(|rows| rows >= SPARE_ROWS || is_large)
         };
 
         let pruned = self.change.scan.prune(now, &mut self.context);
@@ -373,7 +393,7 @@ impl<'s, 'c> Search<'s, 'c> {
         // `Err(None)` stops the scan once enough rows have matched.
         let mut visit = |page, row: RowRef<'_>| {
             self.rows_scanned += 1;
-            if matched.rows.len() >= rows_max {
+            if is_enough(matched) {
                 matched.is_truncated = true;
                 return Err(None);
             }
@@ -388,8 +408,9 @@ impl<'s, 'c> Search<'s, 'c> {
 
                 matched.bytes += row.bytes();
                 matched.rows.push((page, row));
-                let rows = matched.rows.len().saturating_sub(SPARE_ROWS);
-                self.write.check(ChangeSize { rows, bytes: matched.bytes }, self.table)?;
+                let spare_rows = matched.rows.len().saturating_sub(limit).min(SPARE_ROWS);
+                let rows = matched.rows.len() - spare_rows;
+                self.write.check(ChangeSize { rows, bytes: matched.bytes, ..earlier }, self.table)?;
             }
 
             Ok(())

@@ -137,10 +137,18 @@ fn change_bytes(change: &RowChange) -> usize {
 }
 
 /// The number of rows and bytes that a transaction has modified so far.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct ChangeSize {
     pub(crate) rows: usize,
     pub(crate) bytes: usize,
+    /// The limit on `bytes`.
+    pub(crate) bytes_max: usize,
+}
+
+impl Default for ChangeSize {
+    fn default() -> ChangeSize {
+        ChangeSize { rows: 0, bytes: 0, bytes_max: CHANGED_BYTES_MAX }
+    }
 }
 
 /// Number of rows beyond a LIMIT that are buffered before the excess is discarded.
@@ -279,7 +287,7 @@ impl Write {
                     return Ok(rows);
                 }
 
-                let rows = self.find(change, stores, environment)?;
+                let rows = self.find(change, stores, environment, size.bytes_max)?;
                 self.apply(rows, stores, size, returned)
             }
         }
@@ -343,6 +351,7 @@ impl Write {
         change: &Change,
         stores: &[&mut Store],
         environment: &mut Environment<'_>,
+        bytes_max: usize,
     ) -> Result<Vec<FoundRow>> {
         let table = stores[0].catalog().table(self.table);
         let mut context = Context::new(self.frame, Partitions::Stores(stores), environment);
@@ -363,7 +372,7 @@ impl Write {
                 bytes = rows.iter().map(FoundRow::bytes).sum();
             }
 
-            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table)?;
+            self.check(ChangeSize { rows: rows.len().min(limit), bytes, bytes_max }, table)?;
             Ok(Flow::Continue)
         })?;
 
@@ -428,13 +437,14 @@ impl Write {
 
     /// Enforces the transaction size limits. The error suggests how to split the statement.
     #[inline]
-    pub(crate) fn check(&self, ChangeSize { rows, bytes }: ChangeSize, table: &TableDef) -> Result<()> {
-        if rows <= CHANGED_ROWS_MAX && bytes <= CHANGED_BYTES_MAX {
+    pub(crate) fn check(&self, size: ChangeSize, table: &TableDef) -> Result<()> {
+        let ChangeSize { rows, bytes, bytes_max } = size;
+        if rows <= CHANGED_ROWS_MAX && bytes <= bytes_max {
             return Ok(());
         }
 
         // Suggest a batch that fills half of the byte limit at the current average row size.
-        let batch_size = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
+        let batch_size = (rows * (bytes_max / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
         let advice = match (self.verb, &self.action) {
             (Verb::Delete, Action::Change(change)) if change.order.is_empty() => {
                 format!(
@@ -448,9 +458,10 @@ impl Write {
             _ => "use WHERE to split the statement into smaller batches".to_string(),
         };
 
-        let megabytes = CHANGED_BYTES_MAX >> 20;
+        let megabytes = bytes_max >> 20;
+        let cause = if bytes_max < CHANGED_BYTES_MAX { " while memory is short" } else { "" };
         let message = format!(
-            "a transaction cannot change more than {CHANGED_ROWS_MAX} rows or {megabytes} MiB; {advice}"
+            "a transaction cannot change more than {CHANGED_ROWS_MAX} rows or {megabytes} MiB{cause}; {advice}"
         );
         Err(SqlError::new(ErrorKind::Limit, message))
     }

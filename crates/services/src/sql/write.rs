@@ -55,7 +55,8 @@ pub(super) async fn run(
     let prepare = async {
         let subject = access::audit_writes(&caller, &job.catalog, &statements, is_trial);
         let returns_rows = statements.iter().any(|statement| statement.columns().is_some());
-        let transaction = Transaction::new(statements, &job.catalog, job.service.router.ring());
+        let mut transaction = Transaction::new(statements, &job.catalog, job.service.router.ring());
+        transaction.fit_in(job.service.router.memory_budget().spare_bytes());
         (subject, WriteTask { job, request, transaction, is_trial }, returns_rows)
     };
 

@@ -350,3 +350,26 @@ fn statements_do_not_retain_the_rows_that_they_read_from_disk() {
     variables.run(&prepare(select), (&mut [&mut store], None), 1, &mut Vec::new()).unwrap();
     assert_eq!(next_id(&mut store), first, "procedure");
 }
+
+#[test]
+fn suggested_limit_fits_wide_rows_in_little_memory() {
+    let catalog = Arc::new(ddl::parse("CREATE TABLE wide (text VARCHAR(60000 BYTES))").unwrap());
+    let ring = Ring::new(1);
+    let mut store = Store::new(catalog.clone());
+    for _ in 0..100 {
+        dynamic::insert(&mut store, 0, &[Value::Varchar("x".repeat(50_000))], 0).unwrap();
+    }
+
+    let mut delete = |text: &str| {
+        let mut transaction = transaction(text, &catalog, &ring);
+        transaction.fit_in(12 << 20);
+        let watch = &mut |_| Ok(());
+        let mut environment = Environment { memory_bytes: 64 << 20, ..environment(&ring, watch) };
+        transaction.prescan(vec![store.freeze()], &mut environment)?;
+        transaction.run(&mut [&mut store], &mut environment).map(|outcomes| outcomes[0].count)
+    };
+
+    let error = delete("DELETE FROM wide").unwrap_err().to_string();
+    assert!(error.contains("2 MiB while memory is short") && error.contains("add LIMIT 20 and"), "{error}");
+    assert_eq!([(); 6].map(|()| delete("DELETE FROM wide LIMIT 20").unwrap()), [20, 20, 20, 20, 20, 0]);
+}

@@ -95,7 +95,7 @@ impl Write {
                     None => &cell.value(context)?,
                 };
                 bytes += datum.bytes() - size_of::<Datum>();
-                self.check(ChangeSize { rows: 1, bytes }, table)?;
+                self.check(ChangeSize { rows: 1, bytes, ..*size }, table)?;
                 values.push(datum.to_value());
             }
 
