@@ -127,6 +127,50 @@ fn restored_copy_does_not_contact_the_brokers_of_its_exports() {
 }
 
 #[test]
+fn manual_backup_of_a_copy_replaces_no_other_backup() {
+    let outside = tempfile::tempdir().unwrap();
+    let location = outside.path().join("backup");
+    let back_up = |server: &Server, location: &Path| {
+        let mut command = server.command(&["backup", "--url", &server.http.to_string()]);
+        command.arg(location).output().unwrap()
+    };
+
+    let original = Server::with(&lake::settings(String::new()));
+    assert!(back_up(&original, &location).status.success());
+    let before = files(&location);
+
+    let mut copy = Server::prepare(&lake::settings(String::new()));
+    restore(&copy, outside.path(), &[]);
+    copy.restart();
+    assert_waiting(&copy);
+
+    let refusal = String::from_utf8(back_up(&copy, &location).stderr).unwrap();
+    assert!(refusal.contains("is a restored copy") && files(&location) == before, "{refusal}");
+    assert!(back_up(&copy, &outside.path().join("empty")).status.success());
+
+    run_cli(&copy, &["promote"]);
+    assert!(back_up(&copy, &location).status.success());
+}
+
+#[test]
+fn continuous_backup_starts_again_in_a_replaced_directory() {
+    let outside = tempfile::tempdir().unwrap();
+    let outside = outside.path();
+    let server = Server::with(&settings(outside));
+    wait_for_backup(&server);
+
+    std::fs::rename(outside.join("backup"), outside.join("old")).unwrap();
+    lake::add_events(&server, 0..3);
+    wait_for_backup(&server);
+
+    let mut copy = Server::prepare(&settings(outside));
+    drop(server);
+    restore(&copy, outside, &[]);
+    copy.restart();
+    assert_eq!(copy.volt_sql("SELECT COUNT(*) FROM events"), Some(Value::BigInt(3)));
+}
+
+#[test]
 fn point_in_time_and_repartitioned_copies_await_promotion() {
     let outside = tempfile::tempdir().unwrap();
     let outside = outside.path();

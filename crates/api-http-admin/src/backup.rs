@@ -104,6 +104,7 @@ async fn stream_backup(
 
     // Unlike a snapshot, a backup shares the network thread with client calls, so its rate limit is lower.
     let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
+    let awaits_promotion = context.board.supervisor.awaits_promotion();
     let opened = tokio::task::spawn_blocking(move || {
         let AdminContext { config, replication, identity, disk_tier, .. } = &*context;
         Source::open(
@@ -115,10 +116,11 @@ async fn stream_backup(
             &request,
         )
     });
-    let source = match opened.await {
+    let mut source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,
         Err(_) => return Err(AdmissionError::Stopping.into()),
     };
+    source.offer.awaits_promotion = awaits_promotion;
 
     let (sender, chunks) = mpsc::channel(limits::BACKUP_CHUNKS_WAITING_MAX);
     let work = move || {

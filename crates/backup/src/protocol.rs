@@ -53,6 +53,9 @@ pub struct Offer {
     /// The contents of `identity.toml`.
     pub identity: String,
     pub files: Vec<OfferedFile>,
+    /// Whether the node is a restored copy that has not been promoted.
+    #[serde(default)]
+    pub awaits_promotion: bool,
 }
 
 /// Number of bytes at each end of a file that its fingerprint covers.

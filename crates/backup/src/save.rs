@@ -156,6 +156,12 @@ fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target)
 
     if let Some(newest) = newest {
         newest.ensure_same_database(offer, target)?;
+        ensure!(
+            !offer.awaits_promotion,
+            "the node is a restored copy, and would replace the backups in {}; use an empty location, or run \
+             `tollgate promote` if it replaces the original database",
+            target.describe()
+        );
     }
     Ok(())
 }

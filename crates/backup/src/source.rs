@@ -109,7 +109,15 @@ impl Source {
 
             // The version is read last, because it is raised before the files get data that needs it.
             let (version, identity) = directory::identity_for_backup(data_dir)?;
-            let offer = Offer { version, taken_us, partitions, cluster_start_ms, identity, files: offered };
+            let offer = Offer {
+                version,
+                taken_us,
+                partitions,
+                cluster_start_ms,
+                identity,
+                files: offered,
+                awaits_promotion: false,
+            };
 
             let mut source = Source {
                 offer,

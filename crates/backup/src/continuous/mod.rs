@@ -120,6 +120,10 @@ struct Worker {
     snapshots_due: Instant,
 }
 
+fn is_missing(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+}
+
 /// Sleeps until `until`. Returns `false` as soon as the channel is disconnected.
 fn wait(ended: &Receiver<()>, until: Instant) -> bool {
     ended.recv_deadline(until) != Err(RecvTimeoutError::Disconnected)
@@ -199,7 +203,8 @@ impl Worker {
         }
     }
 
-    /// Takes backups until the leader epoch ends or the node stops. Returns an error only if setup fails.
+    /// Takes backups until the leader epoch ends or the node stops. Returns an error if the target must be
+    /// opened again.
     fn run_as_leader(&mut self, leader_epoch: LeaderEpoch) -> Result<()> {
         let config = self.parts.config.clone();
         let board = self.parts.board.clone();
@@ -249,8 +254,11 @@ impl Worker {
             while self.parts.is_leader(leader_epoch) {
                 let next = clock::now() + config.backup.interval();
                 let outcome = self.back_up(&mut copier, &mut base, &*target, pruning, leader_epoch, next);
-                if let Err(error) = &outcome {
-                    self.record_failure(error);
+                match &outcome {
+                    // The directory was replaced, so it must be opened again.
+                    Err(error) if is_missing(error) && !is_last => return outcome.map(drop),
+                    Err(error) => _ = self.record_failure(error),
+                    Ok(_) => {}
                 }
                 if is_last {
                     break;

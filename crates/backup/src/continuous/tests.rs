@@ -76,6 +76,7 @@ impl Node {
             cluster_start_ms: 1,
             identity: String::new(),
             files: Vec::new(),
+            awaits_promotion: false,
         };
 
         let mut view = View(self, offer);
