@@ -163,6 +163,9 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
     wait_for(&server, "verdicts", json!({ "delivered": 1, "pending": 0 }));
     wait_for(&server, "307", json!({ "status": "failing", "retrying": 2 }));
     wait_for(&server, "410", json!({ "status": "disabled", "dropped": 0 }));
+    let is_stopped = |work: &Json| work["name"] == "410" && work["state"] == "stopped";
+    let has_stopped = || get(&server, "status")["background"].as_array().unwrap().iter().any(is_stopped);
+    wait::until_true(has_stopped).expect("the status names the disabled webhook");
 
     let verdicts = stream::rows(&server, "tollgate_verdicts");
     let received = endpoint.received(200);

@@ -20,6 +20,9 @@ use tollgate_rules::{model::clip, runtime::system_tables::IndexKey};
 use tollgate_storage::Store;
 use utoipa::ToSchema;
 
+/// The reason for which a webhook is disabled without an administrator.
+pub const GONE: &str = "the endpoint responded with 410 Gone";
+
 const FIRST_DELAY_US: i64 = 2_000_000;
 /// The longest delay between two attempts, including one that `Retry-After` requests.
 pub const DELAY_MAX_US: i64 = 3_600_000_000;
@@ -244,7 +247,7 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
 
         enqueue(tx, &webhook, &message, &error)?;
         if error.status == Some(410) && webhook.url == call.webhook.url {
-            webhook.disabled_reason = Some("the endpoint responded with 410 Gone".to_string());
+            webhook.disabled_reason = Some(GONE.to_string());
         }
 
         webhook.failed_attempts += 1;

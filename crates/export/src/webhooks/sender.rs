@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use tollgate_casework::webhooks::{
     Webhook,
     payload::EventType,
-    queue::{Attempt, AttemptError, Batch, Outgoing, WebhookFetch, WebhookRecord},
+    queue::{Attempt, AttemptError, Batch, GONE, Outgoing, WebhookFetch, WebhookRecord},
 };
 use tollgate_node::{background::Work, calls::CallError};
 use tollgate_sys::{clock, http_client::PostClient};
@@ -136,8 +136,10 @@ impl Sender {
             return Ok(());
         }
 
-        // No attempt remains that could end a failure.
-        if batch.next_retry_us.is_none() || batch.webhook.disabled_reason.is_some() {
+        if batch.webhook.disabled_reason.as_deref() == Some(GONE) {
+            self.work.stopped(format_args!("{GONE}; enable, disable or remove the webhook"));
+        } else if batch.next_retry_us.is_none() || batch.webhook.disabled_reason.is_some() {
+            // No attempt remains that could end a failure.
             self.work.succeeded();
         }
 
