@@ -26,6 +26,9 @@ use std::net::TcpStream;
 /// The policy is made slow enough that [`CONNECTIONS_MAX`] can hold a second of work. Otherwise the load
 /// generator would limit the queue, instead of the node.
 const CAPACITY_MAX: f64 = 900.0;
+/// The factor by which the rule must slow down the node. A rejection costs a request too, so the node and the
+/// load generator need spare time for twice as many.
+const RULE_FACTOR: f64 = 4.0;
 const CONNECTIONS_MAX: usize = 900;
 /// The number of connections that saturate the node without overloading it.
 const PEAK_CONNECTIONS: usize = 32;
@@ -88,11 +91,12 @@ fn calibrate(node: &Tollgate) -> Result<f64> {
 
     // Full windows keep the cost of a decision constant.
     deploy(node, 1)?;
-    saturate(60.0, u64::from(CARDS * WINDOWS[WINDOWS.len() - 1]))?;
+    let without_rule = saturate(60.0, u64::from(CARDS * WINDOWS[WINDOWS.len() - 1]))?;
+    let capacity_max = CAPACITY_MAX.min(without_rule / RULE_FACTOR);
 
     for window in WINDOWS {
         deploy(node, window)?;
-        if saturate(1.0, u64::MAX)? < CAPACITY_MAX {
+        if saturate(1.0, u64::MAX)? < capacity_max {
             return saturate(PHASE_SECONDS, u64::MAX);
         }
     }

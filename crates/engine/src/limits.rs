@@ -9,6 +9,10 @@ pub const JOB_CALLS_MAX: usize = 768;
 /// The size of the parameters or effects that cost about as much to process as one small call.
 pub const BYTES_PER_WEIGHT: usize = 128;
 
+/// The predicted time that counts as one call. A job replies only when it ends, so this keeps one with slow
+/// calls to about 50 ms, and leaves the other partitions to other executors.
+pub const NS_PER_WEIGHT: usize = 64_000;
+
 /// The total size of the queued calls above which front ends have to wait.
 pub const QUEUED_BYTES_MAX: usize = 8 << 20;
 

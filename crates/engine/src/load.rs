@@ -6,6 +6,7 @@
 use crate::{
     call::{PartitionId, PayloadKind, Target},
     costs::{Costs, size_in_calls},
+    limits,
     submission::{Submission, locks_of},
 };
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -27,6 +28,13 @@ pub enum Class {
 pub(crate) struct Charge {
     ns: u32,
     class: Class,
+}
+
+impl Charge {
+    /// Returns the number of small calls that take as much of a job.
+    pub(crate) fn weight(self) -> usize {
+        self.ns as usize / limits::NS_PER_WEIGHT
+    }
 }
 
 /// The nanoseconds of work in each [`Class`].

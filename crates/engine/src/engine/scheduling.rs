@@ -219,7 +219,7 @@ impl Engine {
         work.calls.push((work.batches.len() as u32 - 1, index as u32, charge));
         work.charged = *locks;
 
-        let weight = 1 + call.parameters.len() / limits::BYTES_PER_WEIGHT;
+        let weight = charge.weight().max(1 + call.parameters.len() / limits::BYTES_PER_WEIGHT);
         let bytes = queued_bytes(call);
         work.weight += weight;
         work.bytes += bytes;

@@ -91,6 +91,18 @@ fn backlog_delays_its_partition_and_competes_for_executors() {
 }
 
 #[test]
+fn job_holds_only_a_few_slow_calls() {
+    let mut priced = Priced::new();
+    for partition in 0..2 {
+        priced.queue(priced.batch("Slow", partition, 10), Class::Rejectable);
+    }
+
+    let mut job = priced.node.engine.new_job();
+    assert!(priced.node.engine.assign(&mut job, true));
+    assert_eq!(Vec::from_iter(job.assignments.iter().map(|assigned| assigned.work.calls.len())), [5]);
+}
+
+#[test]
 fn batch_is_sliced_by_time_unless_it_is_a_split_kafka_batch() {
     let priced = Priced::new();
     let times_ms = |batch| {
