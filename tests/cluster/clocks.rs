@@ -56,9 +56,9 @@ fn cluster_wide_clock_jump_stops_decisions_until_accepted() {
 
     // The machines may have been paused, in which case node time is two days old.
     for node in &cluster.nodes {
-        node.wait_for_log("downtime or pause");
+        node.wait_for_log("before its downtime");
     }
-    assert_refuses(leader, "downtime or pause", 1);
+    assert_refuses(leader, "before its downtime", 1);
 
     accept(second);
     let is_warned = || report(third).nodes[0].view.warnings.concat().contains("is ahead of this node's");
@@ -66,7 +66,7 @@ fn cluster_wide_clock_jump_stops_decisions_until_accepted() {
     assert!(http::get(third.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
 
     // One node does not move the cluster's time.
-    assert_refuses(leader, "downtime or pause", 1);
+    assert_refuses(leader, "before its downtime", 1);
 
     accept(leader);
     wait_for_jump(third, 0);

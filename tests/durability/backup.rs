@@ -45,6 +45,10 @@ fn connect(node: &Node) -> Connection {
     Connection::open(&node.volt_address.into()).unwrap()
 }
 
+fn promote(node: &Node) {
+    crate::support::http::post_ok(node.http_address, "/api/v1/admin/promote", "");
+}
+
 fn snapshot(node: &Node) {
     node.take_snapshot().expect("the snapshot succeeds");
 }
@@ -146,8 +150,9 @@ fn backup_under_load_is_consistent_and_complete() {
     let last = query_integer(&mut connection, "SELECT MAX(number) FROM taps");
     assert_eq!(count, last + 1, "sequential inserts must be restored without gaps");
 
-    // The restored node accepts writes and can back up to the same destination.
+    // The restored node accepts writes and, once promoted, can back up to the same destination.
     add_rule(&mut connection, 1_000_000);
+    promote(&node);
     back_up(&node, &path("backup"), 3600, u64::MAX).unwrap();
     node.stop();
     restore(&path("backup"), &path("again"), None).unwrap();
@@ -235,6 +240,7 @@ fn restored_node_does_not_cover_the_time_that_its_restore_undid() {
 
         restore(&path("backup"), &path("new"), Some(restore_point_us)).unwrap();
         let new = start(&path("new"));
+        promote(&new);
         let resumed_us = insert(&new, 4);
         back_up(&new);
         insert(&new, 5);
