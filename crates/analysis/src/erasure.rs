@@ -119,7 +119,7 @@ pub struct ErasureMatches {
     pub blanked: BTreeMap<String, u64>,
     /// The number of groups per view that retain the subject's data and cannot be deleted.
     pub left_in_views: BTreeMap<String, u64>,
-    /// The tables, streams and lists that have one of the subject's strings, in rows that may be someone else's.
+    /// The tables, streams and lists with the subject's strings, in rows that may be someone else's.
     pub strays: BTreeSet<String>,
     /// The number of rows per stream that have personal data of an entity that can no longer be identified.
     pub left_in_streams: BTreeMap<String, u64>,

@@ -1,5 +1,5 @@
-//! Finds the subject's key and personal strings in the places where nothing shows whose they are. They are only
-//! reported, because another person can have the same name or device.
+//! Finds the subject's key and personal strings in the places where nothing shows whose they are. They are
+//! only reported, because another person can have the same name or device.
 
 use super::{Scope, Search, disk_rows_with_key, is_key, ownership::has_value, rows_of, text::is_distinctive};
 use std::collections::BTreeSet;

@@ -133,8 +133,8 @@ impl Search<'_, '_> {
         Ok(are_rows_needed.get())
     }
 
-    /// Returns the personal strings in a view that only the subject's rows have. Others, such as the name of a
-    /// city, are not the subject's to erase.
+    /// Returns the personal strings in a view that only the subject's rows have. Others, such as the name of
+    /// a city, are not the subject's to erase.
     fn unshared_texts(&mut self, view: &ViewDef, ownership: &Ownership<'_>) -> Result<ColumnTexts, Abort> {
         let snapshot = self.snapshot;
         let stream = snapshot.catalog().table(view.source);
