@@ -167,8 +167,7 @@ fn procedures_cannot_store_personal_values_unmasked() {
 #[test]
 fn erasure_blanks_all_copies_and_keeps_offsets() {
     let mut server = shop(SCHEMA, POLICY);
-    let invalid =
-        [json!({ "account": "ann-account", "email": ANN }), json!({ "email": ANN }), json!({ "email": BOB })];
+    let invalid = [json!({ "account": "ann-account", "email": ANN }), json!({ "email": BOB })];
     let invalid = invalid.map(|record| record.to_string());
     kafka(&server, "admin").produce("incoming", 0, batch(&invalid, Compression::None, None).into());
 
@@ -178,7 +177,7 @@ fn erasure_blanks_all_copies_and_keeps_offsets() {
     assert!(before.iter().all(|records| records[0].1.contains(ANN)), "{before:?}");
 
     let text = printed(&erase_ann(&server), true);
-    assert!(text.contains("DECIDED: 1 blanked") && text.contains("incoming.errors: 2 blanked"), "{text}");
+    assert!(text.contains("DECIDED: 1 blanked") && text.contains("incoming.errors: 1 blanked"), "{text}");
 
     for _ in 0..2 {
         for (topic, before) in topics.into_iter().zip(&before) {
@@ -196,6 +195,31 @@ fn erasure_blanks_all_copies_and_keeps_offsets() {
         assert!(!contents.contains(ANN) && !contents.contains("ann-account") && contents.contains(BOB));
         server.restart();
     }
+}
+
+#[test]
+fn erasure_reports_dead_letters_that_may_be_another_customers() {
+    let server = shop(SCHEMA, POLICY);
+    let produce = |record: serde_json::Value| {
+        let records = batch(&[record.to_string()], Compression::None, None);
+        kafka(&server, "admin").produce("incoming", 0, records.into());
+    };
+
+    // Bob's address is in the events of the shop BOB, but this record is about another shop.
+    produce(json!({ "email": BOB, "shop": "elsewhere" }));
+    let output = command(&server, &["rules", "erase", "shop", "seller", "BOB"], "");
+    let text = printed(&output, output.status.success());
+    assert!(!text.contains("incoming.errors"), "{text}");
+    assert!(!sql(&server, "admin", "SELECT * FROM pays").contains(BOB));
+
+    produce(json!({ "email": ANN }));
+    let before = records(&server, "incoming.errors");
+    let text = printed(&erase_ann(&server), false);
+    assert!(text.contains("topic incoming.errors, which has the key or a personal value"), "{text}");
+    assert!(before[0].1.contains(BOB) && records(&server, "incoming.errors") == before, "{before:?}");
+
+    command(&server, &["rules", "erase", "shop", "mailbox", ANN], "");
+    assert_eq!(records(&server, "incoming.errors"), [before[0].clone(), (1, String::new())]);
 }
 
 #[test]

@@ -119,7 +119,7 @@ pub struct ErasureMatches {
     pub blanked: BTreeMap<String, u64>,
     /// The number of groups per view that retain the subject's data and cannot be deleted.
     pub left_in_views: BTreeMap<String, u64>,
-    /// The tables, streams and lists with the subject's strings, in rows that may be someone else's.
+    /// The tables, streams, lists and topics with the subject's strings, in rows that may be someone else's.
     pub strays: BTreeSet<String>,
     /// The number of rows per stream that have personal data of an entity that can no longer be identified.
     pub left_in_streams: BTreeMap<String, u64>,
@@ -229,9 +229,7 @@ pub fn run(
         }
     }
 
-    // An email address identifies a person as well as a key does.
-    let addresses = texts.iter().filter(|text| text.contains('@') && !text.contains(' ')).cloned();
-    matches.records = RecordFilter { keys: addresses.chain(keys).collect(), fields };
+    matches.records = RecordFilter { keys, fields, texts: texts.clone() };
     Ok(matches)
 }
 

@@ -4,7 +4,10 @@ use super::Job;
 use anyhow::Result;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use tollgate_analysis::{Progress, erasure::RecordFilter};
+use tollgate_analysis::{
+    Progress,
+    erasure::{ErasureMatches, RecordFilter},
+};
 use tollgate_formats::topic_identity::{dead_letters_of, declared_id, export_errors_of, number_of};
 use tollgate_procedures::builtin::{
     logs::{BATCH_BYTES_MAX, LogReplace},
@@ -14,20 +17,23 @@ use tollgate_protocol::kafka::records::{BatchWriter, Batches, Compression, NewRe
 use tollgate_schema::catalog::Catalog;
 
 impl Job {
-    /// Blanks the matching records of all dead-letter topics. Returns their number per topic.
-    pub(super) fn blank_dead_letters(&mut self, filter: &RecordFilter) -> Result<BTreeMap<String, u64>> {
+    /// Blanks the matching records of all dead-letter topics, and adds the results to `matches`.
+    pub(super) fn blank_dead_letters(&mut self, matches: &mut ErasureMatches) -> Result<()> {
         let (views, registry) = self.snapshot()?;
         let topics = self.dead_letter_topics(registry.catalog());
-        let mut counts = BTreeMap::new();
-        let Some(table) = registry.catalog().find("TOLLGATE_BATCHES") else { return Ok(counts) };
+        let Some(table) = registry.catalog().find("TOLLGATE_BATCHES") else { return Ok(()) };
 
         for (partition, view) in (0..).zip(&views) {
             for row in view.stream_rows(table) {
                 self.step()?;
                 let stored = TollgateBatchesRef::from(row.row());
                 let Some(name) = topics.get(&stored.topic()) else { continue };
-                let Some((batch, records)) = blanked(stored.batch(), filter)? else { continue };
+                let Findings { replacement, has_stray } = search(stored.batch(), &matches.records)?;
+                if has_stray {
+                    matches.strays.insert(format!("topic {name}"));
+                }
 
+                let Some((batch, records)) = replacement else { continue };
                 self.check_revoked()?;
                 self.submitter_to(Some(partition))(LogReplace {
                     topic: stored.topic(),
@@ -35,11 +41,11 @@ impl Job {
                     next_offset: stored.next_offset(),
                     batch,
                 })?;
-                *counts.entry(name.clone()).or_default() += records;
+                *matches.blanked.entry(name.clone()).or_default() += records;
             }
         }
 
-        Ok(counts)
+        Ok(())
     }
 
     /// Returns the names of the dead-letter topics by the numbers of their logs.
@@ -56,13 +62,22 @@ impl Job {
     }
 }
 
-/// Returns a batch in which the matching records are empty, and their number. Returns `None` if none match.
-fn blanked(bytes: &[u8], filter: &RecordFilter) -> Result<Option<(Bytes, u64)>> {
+/// The results of searching one batch.
+#[derive(Default)]
+struct Findings {
+    /// A batch in which the matching records are empty, and their number. `None` if none match.
+    replacement: Option<(Bytes, u64)>,
+    /// See [`RecordFilter::is_stray`].
+    has_stray: bool,
+}
+
+fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
     let Some(batch) = Batches::new(Bytes::copy_from_slice(bytes)).next().transpose()? else {
-        return Ok(None);
+        return Ok(Findings::default());
     };
     let mut writer = BatchWriter::new();
     let mut count = 0;
+    let mut has_stray = false;
 
     // Dead letters are not compacted, so rewriting them in order keeps their offsets.
     for record in batch.records(BATCH_BYTES_MAX)? {
@@ -77,11 +92,15 @@ fn blanked(bytes: &[u8], filter: &RecordFilter) -> Result<Option<(Bytes, u64)>> 
             continue;
         }
 
+        has_stray |= value.as_ref().is_some_and(|value| filter.is_stray(value));
+
         let names = Vec::from_iter(headers.iter().map(|header| String::from_utf8_lossy(&header.key)));
         let headers = names.iter().zip(&headers).map(|(name, header)| (&**name, header.value.as_deref()));
         let headers = &Vec::from_iter(headers);
         writer.push(&NewRecord { timestamp_ms, key: key.as_deref(), value: value.as_deref(), headers });
     }
 
-    Ok(if count == 0 { None } else { Some((writer.finish(Compression::None, None)?.into(), count)) })
+    let replacement =
+        if count == 0 { None } else { Some((writer.finish(Compression::None, None)?.into(), count)) };
+    Ok(Findings { replacement, has_stray })
 }

@@ -73,7 +73,9 @@ impl Job {
                 continue;
             }
 
-            add_counts(&mut blanked, self.blank_dead_letters(&matches.records)?);
+            self.blank_dead_letters(&mut matches)?;
+            add_counts(&mut blanked, take(&mut matches.blanked));
+
             let unreachable_nodes = if request.keep_files { Vec::new() } else { self.purge()? };
             check_nothing_remains(&matches, &unreachable_nodes)?;
 
