@@ -428,6 +428,87 @@ fn idempotency_key_survives_switching_between_single_and_multi_partition_rules()
 }
 
 #[test]
+fn retry_by_event_id_gets_its_decision_after_its_lookup_key_is_removed() {
+    let server = Server::start();
+    let schema = "CREATE TABLE pays (card VARCHAR(8) NOT NULL, id INTEGER NOT NULL, at TIMESTAMP NOT NULL,
+            currency VARCHAR(3) NOT NULL, cents BIGINT NOT NULL, euros BIGINT NOT NULL);
+        PARTITION TABLE pays ON COLUMN card;
+        CREATE INDEX pays_of_card ON pays (card, at);
+        CREATE PROCEDURE charge(p_card varchar, p_id integer, p_currency varchar, OUT result varchar)
+            PARTITION ON TABLE pays COLUMN card LANGUAGE plpgsql AS $$
+            BEGIN
+                PERFORM cards.pays(card => p_card, id => p_id, currency => p_currency, cents => 5);
+                result := 'first';
+            EXCEPTION WHEN unique_violation THEN result := 'retry';
+            END $$;";
+    let rules = r#"policy = 'pays'
+        http.path = '/pay'
+        entities.holder = 'card'
+        otherwise.action = 'APPROVE'
+        [[rule]]
+        name = 'limit'
+        when = 'euros + holder.pays.within("1d").sum(p, p.euros) > 99'
+        action = 'REJECT'
+        [event]
+        table = 'pays'
+        time = 'at'
+        id = 'id'
+        inputs = { euros = 'cents * int(lookup("rates.csv", currency, "rate"))' }"#;
+    let deploy = |rates: &str| {
+        let rates = format!("currency,rate\n{rates}");
+        let files = json!({ "schema.sql": schema, "pays.toml": rules, "rates.csv": rates });
+        let request = json!({ "files": files, "allow_breaking_changes": true });
+        server.post_ok("/api/v1/packs/cards", &request.to_string());
+    };
+    let pay = |id: i32, cents: i32| {
+        let body = json!({ "card": "c", "id": id, "currency": "CHF", "cents": cents });
+        let reply = server.post("/pay", &body.to_string());
+        (reply.status, reply.body)
+    };
+    let charge = |id: i32| {
+        server.post("/api/v1/procedures/charge", &json!({ "parameters": ["c", id, "CHF"] }).to_string()).body
+    };
+
+    deploy("EUR,1\nCHF,2\n");
+    let original = pay(1, 5);
+    assert!(original.1.contains("APPROVE") && charge(2).contains("first"), "{original:?}");
+
+    deploy("EUR,1\n");
+    assert_eq!(pay(1, 5), original);
+    assert!(charge(2).contains("retry"));
+    assert!(pay(1, 6).1.contains("already decided with a different cents"));
+
+    let (status, body) = pay(3, 5);
+    assert!(status == 422 && body.contains("euros") && body.contains("cannot be computed"), "{body}");
+    assert!(charge(3).contains("cannot be computed"));
+
+    let total = [Value::from("SELECT SUM(euros) FROM pays")];
+    assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &total), Some(Value::BigInt(20)));
+}
+
+#[test]
+fn token_column_of_an_unrelated_pack_does_not_block_a_deployment() {
+    let shell = "echo 0123456789abcdef0123456789abcdef > key";
+    let server = Server::with(&Settings { shell, keys: "token_key_file = 'key'", ..Settings::default() });
+    server.volt_sql(
+        "CREATE TABLE vault (user_id TOKEN NOT NULL, at TIMESTAMP NOT NULL);
+         PARTITION TABLE vault ON COLUMN user_id;
+         CREATE INDEX vault_of_user ON vault (user_id, at)",
+    );
+    let deploy = |when: &str| {
+        let rules = policy(LIMIT).replace("amount > 100", when);
+        let files = json!({ "schema.sql": SCHEMA, "limit.toml": rules });
+        server.post("/api/v1/packs/limits", &json!({ "files": files }).to_string())
+    };
+
+    let unrelated = deploy("amount > 5");
+    assert_eq!(unrelated.status, 200, "{}", unrelated.body);
+
+    let reading = deploy(r#"user.vault.within("1d").size() > 1"#);
+    assert!(reading.body.contains("VAULT.user_id is a TOKEN"), "{}", reading.body);
+}
+
+#[test]
 fn retry_is_recognized_whatever_a_deployment_computes_from_it() {
     let Fixture { server, .. } = &start();
     let deploy = |rates: &str| {

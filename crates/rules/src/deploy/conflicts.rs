@@ -16,7 +16,7 @@ use crate::{
     formats::tokens,
     model::{ColumnSource, EntityPath, ListUse, Matching, NO_LEVEL, OutputField, Policies, Policy},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, iter, sync::Arc};
 use tollgate_cel::TokenSources;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicSource},
@@ -284,10 +284,15 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
 
 /// Detects an entity whose key is not a token, although its row or history is keyed by one.
 fn plaintext_lookup<'p>(policy: &'p Policy, catalog: &Catalog) -> Option<Conflict<'p>> {
-    let plain_entities = policy.sources.entities.iter().filter(|entity| !entity.is_token);
-    plain_entities.filter(|_| policy.stores_decisions()).find_map(|entity| {
-        let column = &policy.event.names[entity.value];
-        let tables = entity.histories.iter().map(|history| history.table).chain(entity.row);
+    let readers = policy.with_follow_ups().filter(|_| policy.stores_decisions());
+    let entities =
+        readers.flat_map(|reader| iter::repeat(reader).zip(reader.sources.entities.iter().enumerate()));
+
+    entities.filter(|(_, (_, entity))| !entity.is_token).find_map(|(reader, (number, entity))| {
+        // Every table with a column of this name is a history, even one of an unrelated pack.
+        let histories = entity.histories_read(number, &reader.logic.program);
+        let column = &reader.event.names[entity.value];
+        let tables = histories.map(|history| history.table).chain(entity.row);
         let table = tables
             .map(|id| catalog.table(id))
             .find(|table| table.column(column).is_some_and(|position| table.columns[position].is_token()))?;

@@ -1,6 +1,6 @@
 //! Decodes and validates an event from the parameters of a call.
 
-use super::json_event::YEARS_US;
+use super::{json_event::YEARS_US, prepare};
 use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT, with_text_of};
 use std::ops::Range;
 use tollgate_cel::is_blank;
@@ -20,6 +20,16 @@ pub struct Event {
     pub at_us: i64,
     /// The decision ID, if the event has its own ID and can therefore be retried.
     pub id: Option<DecisionId>,
+    /// The error for an input that cannot be computed. The event gets it unless it is a retry.
+    pub refusal: Option<Box<ParameterError>>,
+}
+
+impl Event {
+    /// Fails unless all inputs were computed.
+    #[inline]
+    pub(crate) fn require_inputs(&mut self) -> Result<(), ParameterError> {
+        self.refusal.take().map_or(Ok(()), |error| Err(*error))
+    }
 }
 
 /// Reads the next parameter on the fast path, and returns whether that succeeded. The value must be non-NULL
@@ -62,16 +72,19 @@ pub(crate) fn check_event(
     now_us: i64,
 ) -> Result<(), ParameterError> {
     let mut event = read_event(event_table, trigger, parameters, now_us, Vec::new())?;
-    resolve_time(event_table, &mut event, queued_us, now_us)
+    accept_new(event_table, &mut event, queued_us, now_us)
 }
 
-/// Applies the policy's time bounds to a new event. A retry gets its stored decision at any age.
-pub(crate) fn resolve_time(
+/// Applies the checks that a retry skips, because it gets its stored decision at any age and under any later
+/// inputs. The time bounds can also change the event's time.
+pub(crate) fn accept_new(
     event_table: &EventTable,
     event: &mut Event,
     queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
+    event.require_inputs()?;
+
     let time = event_table.time;
     let at_us = match queued_us {
         Some(queued_us) => event_table.time_bounds.resolve_queued(event.at_us, queued_us, now_us),
@@ -112,6 +125,9 @@ pub(crate) fn read_routed_event(
     let omitted = table.parameters.get(reader.total()..);
     if !omitted.is_some_and(|omitted| omitted.iter().all(|parameter| parameter.omittable)) {
         let expected = table.parameters.len();
+        if table.inputs.is_some() && reader.total() == expected + 2 {
+            return prepare::read_refused(table, reader, now_us);
+        }
         return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
     }
 
@@ -134,7 +150,7 @@ pub(crate) fn read_routed_event(
 
     let at_us = finish_values(table, &mut values, now_us)?;
     debug_assert_eq!(decision_id, hash_id(table, &values), "the event was routed with another ID");
-    Ok(Event { values, at_us, id: decision_id })
+    Ok(Event { values, at_us, id: decision_id, refusal: None })
 }
 
 /// Rounds values as their columns do, so that rules see the same event now and in later histories.
@@ -210,7 +226,7 @@ pub(super) fn identify(
 ) -> Result<Event, ParameterError> {
     let at_us = finish_values(table, &mut values, now_us)?;
     let id = hash_id(table, &values);
-    Ok(Event { values, at_us, id })
+    Ok(Event { values, at_us, id, refusal: None })
 }
 
 #[inline]

@@ -3,8 +3,14 @@
 //!
 //! Preparation precedes routing, because it can change the partitioning key. It is not idempotent, so it runs
 //! once, on the node that executes the call. Followers forward the original request.
+//!
+//! A deployment can make an input uncomputable for an event that was already decided. Only the transaction
+//! can recognize such a retry, so the error travels with the event. See [`Event::refusal`].
 
-use super::{event_parameters, tokens::TokenKey};
+use super::{
+    event_parameters::{self, Event},
+    tokens::TokenKey,
+};
 use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
 use std::borrow::Cow;
 use tollgate_cel::{Fault, budget};
@@ -17,7 +23,15 @@ use tollgate_schema::{
     value::{Value, convert},
 };
 
-/// Converts a parameter set for [`EventTable::fields`] to one for [`EventTable::parameters`].
+/// The values of an event's parameters.
+struct Prepared {
+    values: Vec<Value>,
+    /// The first column that is NULL because it cannot be computed, and the reason.
+    failure: Option<(usize, String)>,
+}
+
+/// Converts a parameter set for [`EventTable::fields`] to one for [`EventTable::parameters`]. If the event is
+/// valid only as a retry, two more parameters give the column that cannot be computed and the reason.
 pub fn parameters(
     table: &EventTable,
     trigger: &Trigger,
@@ -38,13 +52,40 @@ pub fn parameters(
 
     reader.finish()?;
 
+    let Prepared { mut values, failure } = prepared(table, key, fields)?;
+    if let Some((slot, reason)) = failure {
+        values.extend([Value::BigInt(slot as i64), Value::Varchar(reason)]);
+    }
+
     let mut out = Vec::with_capacity(2 * set.len());
     let mut writer = ParamWriter::new(&mut out);
-    for value in &prepared(table, key, fields)? {
+    for value in &values {
         writer.put_value(value);
     }
     writer.finish();
     Ok(out)
+}
+
+/// Decodes a parameter set to which [`parameters`] has appended a failure.
+#[cold]
+pub(super) fn read_refused(
+    table: &EventTable,
+    mut reader: ParamReader<'_>,
+    now_us: i64,
+) -> Result<Event, ParameterError> {
+    let columns = table.parameters.iter().map(|parameter| parameter.column_type);
+    let mut values = Vec::with_capacity(reader.total());
+    for (position, column_type) in columns.chain([Type::BigInt]).enumerate() {
+        let value = value_of(&reader.next_param()?.unwrap_or(RawParam::Omitted), column_type);
+        values.push(value.map_err(|reason| ParameterError::value("prepared value", position, reason))?);
+    }
+
+    let slot = values.pop().and_then(|slot| usize::try_from(slot.as_integer()?).ok());
+    let slot = slot.filter(|slot| *slot < values.len());
+    let reason = reader.take_str().map(String::from);
+    let malformed = || ParameterError::value("prepared value", values.len(), "is not a failure");
+    let failure = slot.zip(reason).ok_or_else(malformed)?;
+    complete(table, Prepared { values, failure: Some(failure) }, now_us)
 }
 
 /// Builds the event that a call with these [`EventTable::fields`] would store, without applying the policy's
@@ -52,25 +93,78 @@ pub fn parameters(
 pub fn values(
     table: &EventTable,
     key: Option<&TokenKey>,
-    mut values: Vec<Value>,
+    fields: Vec<Value>,
     now_us: i64,
 ) -> Result<(Vec<Value>, i64), ParameterError> {
+    let mut values = match from_fields(table, key, fields)? {
+        Prepared { failure: Some((slot, reason)), .. } => return Err(column_error(table, slot, reason)),
+        Prepared { values, .. } => values,
+    };
+
+    apply_defaults(table, &mut values, false, now_us)?;
+    let at_us = event_parameters::finish_values(table, &mut values, now_us)?;
+    Ok((values, at_us))
+}
+
+/// Like [`values`], but for a transaction, which can recognize a retry.
+pub(crate) fn event(
+    table: &EventTable,
+    key: Option<&TokenKey>,
+    fields: Vec<Value>,
+    now_us: i64,
+) -> Result<Event, ParameterError> {
+    complete(table, from_fields(table, key, fields)?, now_us)
+}
+
+fn from_fields(
+    table: &EventTable,
+    key: Option<&TokenKey>,
+    mut values: Vec<Value>,
+) -> Result<Prepared, ParameterError> {
     values.resize(table.fields().len(), Value::Null);
     for (position, (value, field)) in values.iter_mut().zip(table.fields()).enumerate() {
         fit(value, field.column_type).map_err(|reason| field_error(table, position, reason))?;
     }
 
-    values = prepared(table, key, values)?;
+    prepared(table, key, values)
+}
+
+fn complete(
+    table: &EventTable,
+    Prepared { mut values, failure }: Prepared,
+    now_us: i64,
+) -> Result<Event, ParameterError> {
+    apply_defaults(table, &mut values, failure.is_some(), now_us)?;
+
+    let refusal = failure.map(|(slot, reason)| Box::new(column_error(table, slot, reason)));
+    Ok(Event { refusal, ..event_parameters::identify(table, values, now_us)? })
+}
+
+/// Replaces NULL with the defaults, checks the bounds, and makes room for the values that are not parameters.
+fn apply_defaults(
+    table: &EventTable,
+    values: &mut Vec<Value>,
+    has_failure: bool,
+    now_us: i64,
+) -> Result<(), ParameterError> {
     for (position, (value, bounds)) in values.iter_mut().zip(&table.bounds).enumerate() {
         if value.is_null() {
+            if has_failure && is_dispensable(table, position) {
+                continue;
+            }
             *value = event_parameters::default_of(table, position, now_us)?;
         }
         bounds.check(value).map_err(|reason| column_error(table, position, reason.to_string()))?;
     }
 
     values.resize(table.names.len(), Value::Null);
-    let at_us = event_parameters::finish_values(table, &mut values, now_us)?;
-    Ok((values, at_us))
+    Ok(())
+}
+
+/// Returns whether a retry can be found and compared with its original without this column.
+fn is_dispensable(table: &EventTable, slot: usize) -> bool {
+    table.id.is_some_and(|id| ![id, table.home, table.time].contains(&slot))
+        && table.assignment(slot).is_some_and(|assignment| assignment.is_redundant)
 }
 
 /// Checks the values of an event that was prepared earlier, and returns its time. A column that was added
@@ -97,7 +191,7 @@ fn prepared(
     table: &EventTable,
     key: Option<&TokenKey>,
     mut values: Vec<Value>,
-) -> Result<Vec<Value>, ParameterError> {
+) -> Result<Prepared, ParameterError> {
     if let Some(inputs) = &table.inputs {
         return compute(table, inputs, key, values);
     }
@@ -105,7 +199,7 @@ fn prepared(
     for &slot in &table.tokens {
         values[slot] = token(table, key, slot, &values)?;
     }
-    Ok(values)
+    Ok(Prepared { values, failure: None })
 }
 
 /// Converts a value in place, without copying a string that already fits.
@@ -150,7 +244,7 @@ fn compute(
     inputs: &ComputedInputs,
     key: Option<&TokenKey>,
     fields: Vec<Value>,
-) -> Result<Vec<Value>, ParameterError> {
+) -> Result<Prepared, ParameterError> {
     debug_assert_eq!(fields.len(), inputs.slots.len(), "each field has a slot");
 
     // The slots hold the columns, then the source fields, then one token per tokenized column.
@@ -180,11 +274,21 @@ fn compute(
 
     // The slot outlives the closure, so that an exhausted budget can be blamed on its column.
     let mut slot = 0;
+    let mut failure = None;
     let assigned = budget::limit(INPUT_STEPS, || -> Result<(), ParameterError> {
         for assignment in &inputs.assignments {
             slot = assignment.slot;
-            let value = evaluate(table, inputs, assignment, &slots);
-            slots[slot] = value.map_err(|reason| column_error(table, slot, reason))?;
+            slots[slot] = match evaluate(table, inputs, assignment, &slots) {
+                Ok(value) => value,
+                Err(reason) if is_dispensable(table, slot) => {
+                    failure.get_or_insert((slot, reason));
+                    Value::Null
+                }
+                Err(reason) => {
+                    let (cause, reason) = failure.take().unwrap_or((slot, reason));
+                    return Err(column_error(table, cause, reason));
+                }
+            };
             for (_, token_slot) in token_slots().filter(|(column, _)| *column == slot) {
                 slots[token_slot] = token(table, key, slot, &slots)?;
             }
@@ -201,7 +305,7 @@ fn compute(
         slots.swap(slot, token_slot);
     }
     slots.truncate(columns);
-    Ok(slots)
+    Ok(Prepared { values: slots, failure })
 }
 
 fn default_of(table: &EventTable, slot: usize) -> Value {

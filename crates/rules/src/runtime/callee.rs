@@ -13,7 +13,7 @@ use super::{
 use crate::{
     formats::{event_parameters::Event, prepare, tokens::TokenKey},
     masking::{self, PersonalNames},
-    model::{OutputField, Policies, Policy, hex, with_text_of},
+    model::{OutputField, Policies, Policy, hex},
 };
 use smallvec::SmallVec;
 use std::{
@@ -158,10 +158,7 @@ impl PolicyCallee {
             }
         }
 
-        let (values, at_us) = prepare::values(event_table, self.key.get(), values, now_us)?;
-        let id =
-            event_table.id.and_then(|id| with_text_of(&values[id], |text| event_table.decision_id(text)));
-        Ok(Event { values, at_us, id })
+        Ok(prepare::event(event_table, self.key.get(), values, now_us)?)
     }
 
     /// Makes the earlier writes of the transaction visible to the rules.

@@ -107,7 +107,10 @@ pub fn fallback_response(
     now_us: i64,
     reason: &str,
 ) -> Result<Vec<Value>, ParameterError> {
-    let event = event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())?;
+    let mut event =
+        event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())?;
+    event.require_inputs()?;
+
     let id = event.id;
     let decision = new_decision(
         policy,
@@ -171,7 +174,7 @@ pub(super) fn decide<'p, T>(
         Precedent::None => false,
     };
 
-    event_parameters::resolve_time(&policy.event, &mut event, queued_us, now_us)?;
+    event_parameters::accept_new(&policy.event, &mut event, queued_us, now_us)?;
     let id = event.id.or_else(|| policy.event.result_columns.is_none().then(|| new_id(policy, tx, home)));
 
     // Evaluate before writing, so that the event does not appear in its own history.
@@ -349,7 +352,7 @@ pub fn evaluate_in_background(
     let home = partitions.index_of(&values[policy.event.home]);
     let held = partitions.held_stores();
 
-    let event = Event { values, at_us, id: None };
+    let event = Event { values, at_us, id: None, refusal: None };
     let mut hits = Hits::default();
     let mut buffers = Buffers::default();
     let stores = Stores { labels, ..partitions.stores_for(home, &held) };

@@ -71,7 +71,7 @@ fn respond(
     let decision = match stored {
         Some(stored) => stored.decision,
         None => {
-            event_parameters::resolve_time(&policy.event, &mut event, None, stores.now_us)?;
+            event_parameters::accept_new(&policy.event, &mut event, None, stores.now_us)?;
             decide::assess(policy, stores, event, &mut Hits::default(), &mut Buffers::default())?
         }
     };
