@@ -124,14 +124,18 @@ def _scores(model: Any, X: pandas.DataFrame) -> Any:
 
 def _onnx(model: Any, X: pandas.DataFrame) -> bytes:
     from skl2onnx import convert_sklearn
-    from skl2onnx.common.data_types import FloatTensorType, StringTensorType
+    from skl2onnx.common.data_types import DoubleTensorType, FloatTensorType, StringTensorType
+
+    # Histogram boosting compares doubles, whereas the other trees round their inputs to 32 bits.
+    has_histograms = any(hasattr(step, "_predictors") for step in _estimators(model))
+    number = DoubleTensorType if has_histograms else FloatTensorType
 
     # A ColumnTransformer selects columns by name, so it needs one input for each.
     if any(hasattr(step, "transformers") for step in model.get_params().values()):
-        types = {"category": StringTensorType, "float64": FloatTensorType}
+        types = {"category": StringTensorType, "float64": number}
         inputs = [(name, types[_input_type(X[name])]([None, 1])) for name in X.columns]
     else:
-        inputs = [("X", FloatTensorType([None, len(X.columns)]))]
+        inputs = [("X", number([None, len(X.columns)]))]
     model = copy.deepcopy(model)
     for step in _estimators(model):
         # An ONNX model receives a missing string as "", so that is the value to impute.
@@ -140,6 +144,7 @@ def _onnx(model: Any, X: pandas.DataFrame) -> bytes:
             step.missing_values = ""
     converted = convert_sklearn(model, "model", inputs, target_opset={"": 17, "ai.onnx.ml": 3})
     _copy_missing_branches(model, converted.graph)
+    _copy_histogram_thresholds(model, converted.graph)
     return bytes(converted.SerializeToString())
 
 
@@ -169,3 +174,23 @@ def _copy_missing_branches(model: Any, graph: Any) -> None:
             if found := branches.get(structure):
                 for index, goes_left in zip(indexes, found.pop(0)):
                     nodes["missing_value_tracks_true"][index] = int(goes_left == 1)
+
+
+def _copy_histogram_thresholds(model: Any, graph: Any) -> None:
+    """Restores the thresholds of histogram boosting, which skl2onnx rounds to 32 bits."""
+    import numpy
+    from onnx import helper, numpy_helper
+
+    # As above, the ensembles are matched by their structure, and then by their order.
+    thresholds = defaultdict(list)
+    for step in _estimators(model):
+        if hasattr(step, "_predictors"):
+            nodes = numpy.concatenate([tree.nodes for trees in step._predictors for tree in trees])
+            thresholds[tuple(nodes["feature_idx"])].append(nodes["num_threshold"])
+
+    for operator in graph.node:
+        attributes = {attribute.name: attribute for attribute in operator.attribute}
+        features = attributes.get("nodes_featureids")
+        if features and (found := thresholds.get(tuple(features.ints))):
+            exact = numpy_helper.from_array(found.pop(0))
+            attributes["nodes_values"].CopyFrom(helper.make_attribute("nodes_values_as_tensor", exact))

@@ -12,6 +12,9 @@ use std::{ops::Mul, str::FromStr};
 
 const INVALID: &str = "file is truncated or not the output of LightGBM's save_model";
 
+/// The newest format that `tests/models/zoo.py` has been run with. Files omit the library's version.
+const TESTED_FORMAT: u32 = 4;
+
 /// The `key=value` lines of the header or of a tree.
 struct Section<'a>(Vec<(&'a str, &'a str)>);
 
@@ -47,6 +50,9 @@ pub(crate) fn read(text: &str) -> Result<Model, String> {
 
     let inputs = header.number::<u32>("max_feature_idx")? as usize + 1;
     let (mut model, mut row) = Model::new(inputs, Precision::Double)?;
+    let format: u32 = number("version", header.get("version").unwrap_or("v0").trim_start_matches('v'))?;
+    model.untested_version = (format > TESTED_FORMAT).then(|| format!("LightGBM's format v{format}"));
+
     let names: Vec<&str> = header.words("feature_names").take(inputs).collect();
 
     // LightGBM generates names for the columns of an array.

@@ -123,7 +123,12 @@ impl Samples {
         };
 
         let remedy = self.matching_option(&scorer).unwrap_or_else(|| {
-            if wrong.iter().all(|(_, _, has_missing)| *has_missing) {
+            if let Some(version) = &scorer.model.untested_version {
+                format!(
+                    "the model is from {version}, which Tollgate may not read correctly; upgrade Tollgate, or \
+                     train with an earlier version"
+                )
+            } else if wrong.iter().all(|(_, _, has_missing)| *has_missing) {
                 "all of them have missing values, which a converter may handle differently; train with an \
                  imputer, or save an XGBoost or LightGBM model in its own format"
                     .into()

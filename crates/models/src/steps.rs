@@ -164,6 +164,9 @@ pub struct Model {
     pub input_names: Vec<String>,
     /// The maximum number of operations per score.
     pub operations: usize,
+    /// The library or format, with its version, if that is newer than the tested ones. The file may then have
+    /// fields that change its scores, and that the reader ignores.
+    pub untested_version: Option<String>,
     pub(crate) steps: Vec<(Step, Precision)>,
     /// The prediction of a regressor, or the probability of each class.
     pub(crate) outputs: Vec<Operand>,
@@ -186,6 +189,7 @@ impl Model {
             inputs: vec![kind; inputs],
             input_names: Vec::new(),
             operations: 0,
+            untested_version: None,
             steps: Vec::new(),
             outputs: Vec::new(),
             required: Vec::new(),

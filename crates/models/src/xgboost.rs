@@ -11,9 +11,14 @@ use crate::{
 use serde::Deserialize;
 use std::{borrow::Cow, collections::BTreeSet, fmt::Display, ops::Add, str::FromStr};
 
+/// The newest major and minor version that `tests/models/zoo.py` has been run with.
+const TESTED_VERSION: (u32, u32) = (3, 5);
+
 #[derive(Deserialize)]
 struct Document {
     learner: Learner,
+    #[serde(default)]
+    version: (u32, u32, u32),
 }
 
 #[derive(Deserialize)]
@@ -49,7 +54,7 @@ struct Objective {
 struct Booster {
     name: String,
     model: Ensemble,
-    /// The trees of the `dart` booster.
+    /// The trees of the `dart` booster, which XGBoost 3.4 merged into `gbtree`.
     gbtree: Option<Dart>,
     /// The weight of each tree of the `dart` booster.
     weight_drop: List<f32>,
@@ -69,6 +74,8 @@ struct Ensemble {
     /// The class of each tree.
     tree_info: List<u16>,
     cats: Encodings,
+    /// The weight of each tree of a `gbtree` booster that was trained with dropout.
+    weight_drop: List<f32>,
     /// The coefficients of the `gblinear` booster by input and class, followed by the intercepts.
     weights: List<f32>,
 }
@@ -81,9 +88,13 @@ struct Encodings {
 /// The categories of a DataFrame column, in the order of their codes. XGBoost 3.1 added them.
 #[derive(Deserialize)]
 struct Categories {
-    /// The boundaries of the strings whose bytes are in `values`. Absent if the categories are numbers.
+    /// The boundaries of the strings. Absent if the categories are numbers.
     offsets: Option<List<u32>>,
+    /// The numbers, or before XGBoost 3.5 the bytes of the strings.
+    #[serde(default)]
     values: List<f64>,
+    #[serde(default)]
+    utf8_bytes: List<u8>,
 }
 
 #[derive(Default, Deserialize)]
@@ -171,7 +182,7 @@ fn objective(name: &str, base_score: &str) -> Result<(Link, Vec<f64>), String> {
     Ok((link, collect("base scores", CLASSES_MAX, margins)?))
 }
 
-fn translate(Document { learner }: Document) -> Result<Model, String> {
+fn translate(Document { learner, version: (major, minor, _) }: Document) -> Result<Model, String> {
     let parameters = learner.learner_model_param;
     let booster = learner.gradient_booster;
     let targets = parameters.num_target.as_deref().unwrap_or("1");
@@ -182,6 +193,7 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
     let (mut model, mut row) =
         Model::new(number("num_feature", &parameters.num_feature)?, Precision::Single)?;
     model.name_inputs(&learner.feature_names);
+    model.untested_version = ((major, minor) > TESTED_VERSION).then(|| format!("XGBoost {major}.{minor}"));
 
     let mut forest = Forest::new(classes, &bases)?;
     let mut ensemble = booster.gbtree.map_or(booster.model, |dart| dart.model);
@@ -196,8 +208,11 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
 
     let count = ensemble.trees.len();
     require!(classes == 1 || ensemble.tree_info.len() == count, "tree_info and trees differ in length");
+
+    let is_dart = booster.name == "dart";
+    let scales = if is_dart { booster.weight_drop } else { ensemble.weight_drop };
     require!(
-        booster.name != "dart" || booster.weight_drop.len() == count,
+        scales.len() == count || scales.is_empty() && !is_dart,
         "weight_drop and trees differ in length"
     );
 
@@ -212,7 +227,7 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
 
     for (position, tree) in ensemble.trees.0.into_iter().enumerate() {
         let class = ensemble.tree_info.get(position).map_or(0, |class| usize::from(*class));
-        let scale = booster.weight_drop.get(position).map_or(1.0, |scale| f64::from(*scale));
+        let scale = scales.get(position).map_or(1.0, |scale| f64::from(*scale));
         tree.append_to(&mut forest, class, scale).map_err(|error| format!("tree {position}: {error}"))?;
     }
 
@@ -223,7 +238,7 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
     }));
 
     for (input, categories) in ensemble.cats.enc.iter().enumerate().take(row.len()) {
-        if categories.values.is_empty() {
+        if categories.values.is_empty() && categories.utf8_bytes.is_empty() {
             continue;
         }
         if used.contains(&input) {
@@ -265,16 +280,17 @@ impl Categories {
         };
 
         model.inputs[input] = InputKind::Text;
-        let bytes: Vec<u8> = self.values.iter().map(|byte| *byte as i16 as u8).collect();
+        let legacy: Vec<u8> = self.values.iter().map(|byte| *byte as i16 as u8).collect();
 
-        // XGBoost counts characters instead of bytes, which shifts the offsets and truncates the list.
+        // Those versions count characters instead of bytes, which shifts the offsets and truncates the list.
         require!(
-            bytes.is_ascii(),
-            "input {} has categories with non-ASCII characters, which XGBoost does not save correctly; \
-             train with ASCII or integer categories",
+            legacy.is_ascii(),
+            "input {} has categories with non-ASCII characters, which XGBoost saves correctly only since \
+             version 3.5; train with that version, or with ASCII or integer categories",
             input + 1
         );
 
+        let bytes = if legacy.is_empty() { &self.utf8_bytes[..] } else { &legacy };
         let strings = offsets.windows(2).map(|ends| {
             model.intern(bytes.get(ends[0] as usize..ends[1] as usize).ok_or("invalid category offsets")?)
         });

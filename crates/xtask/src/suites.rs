@@ -4,6 +4,7 @@ use crate::{
     librdkafka, previous_release,
     steps::{FULL, Steps, cargo, run_recorded},
 };
+use std::process::Command;
 
 /// A level of test coverage.
 #[derive(Clone, Copy, PartialEq)]
@@ -58,8 +59,8 @@ pub(crate) fn run_compat(steps: &mut Steps<'_>, filters: &[String]) {
     cargo_test(steps, "compatibility tests", Tier::Regular, &arguments);
 }
 
-/// Runs the tests of every suite that match `filters`. Without a filter, also runs librdkafka's test suite
-/// and the tests of the full build.
+/// Runs the tests of every suite that match `filters`. Without a filter, also runs librdkafka's test suite,
+/// the model zoo and the tests of the full build.
 pub(crate) fn nightly(steps: &mut Steps<'_>, filters: &[String]) {
     if !build_compat(steps) {
         return;
@@ -87,11 +88,27 @@ pub(crate) fn nightly(steps: &mut Steps<'_>, filters: &[String]) {
 
     if filters.is_empty() {
         librdkafka::run_on_own_server(steps);
+        model_zoo(steps);
 
         let mut arguments = vec![FULL, "--test=compat", "--", "--include-ignored"];
         arguments.extend(FULL_BUILD_TESTS);
         cargo_test(steps, "tests of the full build", Tier::Nightly, &arguments);
     }
+}
+
+/// Trains models of every supported kind with the current libraries, and compares their scores with ours.
+fn model_zoo(steps: &mut Steps<'_>) {
+    steps.step("model zoo", |workspace, _| {
+        let directory = workspace.target.join("model-zoo");
+        let mut train = Command::new(workspace.tools().join("models/bin/python"));
+        train.arg("-B").arg(workspace.root.join("crates/models/tests/models/zoo.py")).arg(&directory);
+        train.env("PYTHONPATH", workspace.root.join("python"));
+        run_recorded(train)?;
+
+        let mut compare = cargo(workspace);
+        compare.args(["test", "--workspace", "--lib", "tests::zoo::"]).env("TOLLGATE_MODEL_ZOO", directory);
+        run_recorded(compare)
+    });
 }
 
 fn cargo_test(steps: &mut Steps<'_>, name: &str, tier: Tier, arguments: &[&str]) {

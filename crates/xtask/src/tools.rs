@@ -69,7 +69,11 @@ const PYARROW: [&str; 7] = [
 /// The build backend, type checker and dependencies of `python/` and its guide. They share pyarrow's
 /// environment.
 const PYTHON_PACKAGE: [&str; 6] =
-    ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.10.0", "urllib3", "xgboost-cpu==3.4.1"];
+    ["flit_core", "lightgbm==4.7.0", "mypy==2.5.0", "scikit-learn==1.10.0", "urllib3", "xgboost-cpu==3.5.1"];
+
+/// The further libraries that the model zoo is trained with. After you update a model library, run the zoo,
+/// and then raise the tested version in `crates/models`.
+const MODEL_ZOO: [&str; 4] = ["catboost==1.2.10", "onnxmltools==1.16.0", "pandas==3.1.2", "skl2onnx==1.21.0"];
 
 /// The `spark` extra of `python/`. Spark 4.3 does not fully support pandas 3, so it has its own environment.
 const SPARK: [&str; 4] = ["pyspark==4.3.0", "pandas==2.3.3", "pyarrow==27.0.0", "urllib3"];
@@ -128,6 +132,9 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
         steps.step("PySpark and Delta Lake", |workspace, _| {
             install_python(workspace, "spark", &SPARK)?;
             tools_kafka::install_jars(workspace, "tests/spark", "spark-jars", None)
+        });
+        steps.step("model libraries", |workspace, _| {
+            install_python(workspace, "models", &[&MODEL_ZOO[..], &PYTHON_PACKAGE].concat())
         });
     }
 

@@ -14,9 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The limit on operators, and on constants. An isolation forest needs about 30 operators per tree.
 const OPERATORS_MAX: usize = 100_000;
 
+/// The newest operator sets that `tests/models/zoo.py` has been run with, by domain.
+const TESTED_OPERATOR_SETS: [(&str, i64); 3] = [("", 26), ("ai.onnx", 26), ("ai.onnx.ml", 3)];
+
 /// Field numbers from `onnx.proto`.
 mod tag {
     pub(super) const MODEL_GRAPH: u64 = 7;
+    pub(super) const MODEL_OPERATOR_SET: u64 = 8;
+    pub(super) const OPERATOR_SET_DOMAIN: u64 = 1;
+    pub(super) const OPERATOR_SET_VERSION: u64 = 2;
     pub(super) const GRAPH_NODE: u64 = 1;
     pub(super) const GRAPH_INITIALIZER: u64 = 5;
     pub(super) const GRAPH_INPUT: u64 = 11;
@@ -69,6 +75,20 @@ pub(super) struct GraphInput<'a> {
     /// The shape for a batch of one row.
     pub(super) shape: Vec<usize>,
     pub(super) width: usize,
+}
+
+/// See [`Model::untested_version`].
+pub(super) fn untested_operator_set(bytes: &[u8]) -> Result<Option<String>, String> {
+    for set in Message::new(bytes)?.fields(tag::MODEL_OPERATOR_SET) {
+        let set = Message::new(set)?;
+        let domain = set.text(tag::OPERATOR_SET_DOMAIN)?;
+        let version = set.integer(tag::OPERATOR_SET_VERSION);
+        if TESTED_OPERATOR_SETS.iter().any(|(name, tested)| *name == domain && version > *tested) {
+            return Ok(Some(format!("ONNX operator set {version}")));
+        }
+    }
+
+    Ok(None)
 }
 
 impl<'a> Graph<'a> {

@@ -27,6 +27,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Model, String> {
     let graph = Graph::new(bytes)?;
     let (mut model, slots) =
         Model::new(graph.inputs.iter().map(|input| input.width).sum(), Precision::Double)?;
+    model.untested_version = graph::untested_operator_set(bytes)?;
 
     // A single input has a generic name, such as `X`.
     if graph.inputs.len() > 1 {

@@ -133,3 +133,21 @@ fn invalid_samples_and_classes_are_rejected() {
         );
     }
 }
+
+#[test]
+fn version_beyond_the_tested_ones_is_named() {
+    let untested = |file: &str, bytes: &[u8]| read(file, bytes).unwrap().untested_version;
+    for file in zoo() {
+        assert_eq!(untested(&file, &fixture(&file)), None, "{file}");
+    }
+
+    let xgboost = text("zoo/xgb_dropout.json").replace("\"version\":[3,", "\"version\":[9,");
+    assert_eq!(untested("a.json", xgboost.as_bytes()).unwrap(), "XGBoost 9.5");
+
+    let lightgbm = text("zoo/lgb_zero.txt").replace("version=v4", "version=v9");
+    assert_eq!(untested("a.txt", lightgbm.as_bytes()).unwrap(), "LightGBM's format v9");
+
+    // Appending a field to a Protobuf message adds it to the list of operator sets.
+    let onnx = [fixture("linear.onnx"), vec![8 << 3 | 2, 2, 2 << 3, 99]].concat();
+    assert_eq!(untested("a.onnx", &onnx).unwrap(), "ONNX operator set 99");
+}

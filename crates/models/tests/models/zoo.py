@@ -1,9 +1,10 @@
 """Trains ordinary models of many kinds, and writes each with a samples file of its library's predictions.
 
-    pip install pandas xgboost lightgbm catboost scikit-learn skl2onnx onnxmltools
+    pip install pandas xgboost lightgbm catboost scikit-learn skl2onnx onnxmltools ../../../../python
     python zoo.py                      # the small fixtures in zoo/
     python zoo.py DIRECTORY [PATTERN]  # all models, at the libraries' default sizes
-    TOLLGATE_MODEL_ZOO=DIRECTORY cargo test -p tollgate-models zoo
+
+`cargo xtask nightly` checks all models. Keep the fixtures of older library versions when you add some.
 
 The payments are synthetic. A classifier's score is the probability of its last class. Models named inexact_*
 differ from their library in ONNX Runtime too, because of the converter.
@@ -20,6 +21,7 @@ import numpy as np
 import onnxmltools
 import pandas as pd
 import skl2onnx
+import tollgate
 import xgboost
 from onnxmltools.convert.common.data_types import FloatTensorType
 from sklearn import calibration, decomposition, discriminant_analysis, ensemble, feature_selection, impute
@@ -70,6 +72,8 @@ categories = [
     with_gaps(rows.astype({"country": "category", "merchant": "category"}), ["drift", "country", "merchant"])
     for rows in (train, unseen)
 ]
+names = [rows.assign(country=rows.country.replace({"DE": "Zürich", "NG": "東京"})) for rows in (train, known)]
+names = [rows.astype({"country": pd.CategoricalDtype(sorted(set(names[0].country)))}) for rows in names]
 mixed = [with_gaps(rows, ["drift"]).astype({"amount": "float32", "drift": "float32"}) for rows in (train, unseen)]
 
 
@@ -84,7 +88,8 @@ def save(model, path, rows):
     elif isinstance(model, lightgbm.LGBMModel):
         graph = onnxmltools.convert_lightgbm(model, initial_types=types)
     else:
-        graph = skl2onnx.to_onnx(model, rows[:1], target_opset={"": 17, "ai.onnx.ml": 3})
+        opset = skl2onnx.get_latest_tested_opset_version() if IS_FULL else 17
+        graph = skl2onnx.to_onnx(model, rows[:1], target_opset={"": opset, "ai.onnx.ml": 3})
     path.write_bytes(graph.SerializeToString())
 
 
@@ -96,8 +101,8 @@ def add(file, model, data=floats, target=fraud, fixture=False, explain=False, **
     is_xgboost = isinstance(model, xgboost.XGBModel)
     if is_xgboost and data is categories:
         # XGBoost raises an error for an unseen category. Tollgate treats it as missing.
-        names = ["country", "merchant"]
-        samples = samples.assign(**{n: samples[n].cat.set_categories(rows[n].cat.categories) for n in names})
+        coded = ["country", "merchant"]
+        samples = samples.assign(**{n: samples[n].cat.set_categories(rows[n].cat.categories) for n in coded})
     save(model.fit(rows, target, **options), path, rows)
     if hasattr(model, "predict_proba"):
         scores = model.predict_proba(samples)[:, -1]
@@ -124,6 +129,9 @@ add("xgb_categories.json", Classifier(**size, enable_categorical=True), categori
 add("xgb_binary.ubj", Classifier(**few, enable_categorical=True, max_cat_to_onehot=20), categories, **both)
 add("xgb_codes.json", Classifier(**few, enable_categorical=True, feature_types=list("qqqqc")), codes)
 add("xgb_dart.json", Classifier(**few, booster="dart", rate_drop=0.3, one_drop=1), gaps, fixture=True)
+add("xgb_dropout.json", Classifier(**few, rate_drop=0.3, one_drop=1), gaps, fixture=True)
+add("xgb_unicode.json", Classifier(**size, enable_categorical=True), names, fixture=True)
+add("xgb_unicode_binary.ubj", Classifier(**few, enable_categorical=True), names, fixture=True)
 add("xgb_forest.json", xgboost.XGBRFClassifier(**size), gaps, explain=True)
 add("xgb_classes.json", Classifier(**few), gaps, grades, fixture=True)
 add("xgb_missing_zero.json", Classifier(**size, missing=0), doubles, fixture=True)
@@ -171,7 +179,7 @@ add("histogram.onnx", ensemble.HistGradientBoostingClassifier(), float_gaps)
 add("adaboost.onnx", ensemble.AdaBoostClassifier(**count), fixture=True)
 add("adaboost_regressor.onnx", ensemble.AdaBoostRegressor(**count), floats, loss, fixture=True)
 add("isolation.onnx", ensemble.IsolationForest(**count, max_samples="auto" if IS_FULL else 16), fixture=True)
-add("calibrated.onnx", calibration.CalibratedClassifierCV(Forest(**few), cv=2), fixture=True)
+add("inexact_calibrated.onnx", calibration.CalibratedClassifierCV(Forest(**few), cv=2))
 add("calibrated_isotonic.onnx", calibration.CalibratedClassifierCV(Forest(**few), cv=2, method="isotonic"))
 add("calibrated_svm.onnx", calibration.CalibratedClassifierCV(svm.LinearSVC()))
 members = [("a", Logistic()), ("b", Forest(**few)), ("c", naive_bayes.GaussianNB())]
@@ -185,7 +193,7 @@ add("sgd.onnx", make_pipeline(Scaler(), linear_model.SGDClassifier(loss="log_los
 add("sgd_huber.onnx", make_pipeline(Scaler(), linear_model.SGDClassifier(loss="modified_huber")), fixture=True)
 add("ridge.onnx", linear_model.Ridge(), floats, loss)
 add("poisson.onnx", linear_model.PoissonRegressor(), floats, positive)
-add("inexact_discriminant.onnx", discriminant_analysis.LinearDiscriminantAnalysis())
+add("discriminant.onnx", discriminant_analysis.LinearDiscriminantAnalysis())
 add("bayes.onnx", naive_bayes.GaussianNB())
 add("bayes_bernoulli.onnx", naive_bayes.BernoulliNB(), fixture=True)
 add("bayes_multinomial.onnx", make_pipeline(preprocessing.MinMaxScaler(clip=True), naive_bayes.MultinomialNB()))
@@ -223,3 +231,12 @@ filled = make_pipeline(impute.SimpleImputer(missing_values="", strategy="most_fr
 filled = make_column_transformer((filled, ["country"]), ("passthrough", ["amount"]))
 blanks = [rows.replace({"country": {"GB": ""}}) for rows in mixed]
 add("columns_imputed.onnx", make_pipeline(filled, Logistic()), blanks, fixture=True)
+
+# Histogram boosting compares doubles, and its thresholds can equal values of the training rows.
+for name, model, rows, target in [
+    ("saved_histogram", ensemble.HistGradientBoostingClassifier(max_iter=100 if IS_FULL else 2), gaps[0] + 1e7, fraud),
+    ("saved_histogram_scaled", make_pipeline(Scaler(), ensemble.HistGradientBoostingRegressor()), doubles[0], loss),
+    ("saved_forest", Forest(**few), gaps[0], fraud),
+]:
+    if (IS_FULL or name == "saved_histogram") and re.search(PATTERN, name):
+        tollgate.save_model(model.fit(rows, target), OUTPUT / f"{name}.onnx", rows)

@@ -316,6 +316,26 @@ fn problems_with_samples_and_default_inputs_name_the_remedy() {
 }
 
 #[test]
+fn model_from_a_newer_library_needs_matching_samples() {
+    let diagnostics = |file: &str, samples: Option<&str>| {
+        let mut pack = zoo_pack("xgb_dropout.json", "");
+        let model = String::from_utf8(fixture(file)).unwrap().replace("\"version\":[3,", "\"version\":[9,");
+        pack.files.retain(|(name, _)| !name.starts_with("xgb_"));
+        pack.files.push(("xgb_dropout.json".into(), model));
+        let samples = samples.map(|samples| String::from_utf8(fixture(samples)).unwrap());
+        pack.files.extend(samples.map(|samples| ("xgb_dropout.samples.csv".into(), samples)));
+
+        let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
+        String::from_iter(found.iter().map(ToString::to_string).filter(|line| line.contains("error")))
+    };
+
+    let model = "zoo/xgb_dropout.json";
+    assert_eq!(diagnostics(model, Some("zoo/xgb_dropout.samples.csv")), "");
+    assert!(diagnostics(model, None).contains("is from XGBoost 9.5, which is newer"));
+    assert!(diagnostics(model, Some("zoo/xgb_gamma.samples.csv")).contains("may not read correctly"));
+}
+
+#[test]
 fn overflowing_input_is_not_scored_as_missing() {
     let policy = POLICY.replace("[\"cents\"", "[\"cents * cents\"").replace("> 0.4", "> 1");
     let mut database =

@@ -124,13 +124,19 @@ impl PolicyCompiler<'_> {
 
         compiler.define_model(name, scorer.clone(), &inputs).map_err(|error| error.message)?;
         if !has_samples && inputs.len() == texts.len() {
-            let message = format!(
-                "{file} has no samples, so its scores are not checked against the training library; write \
-                 them with X[:100].assign(score=model.predict_proba(X[:100])[:, 1]).to_csv(\"{}\", \
+            let remedy = format!(
+                "write them with X[:100].assign(score=model.predict_proba(X[:100])[:, 1]).to_csv(\"{}\", \
                  index=False)",
                 default_samples(file)
             );
-            self.diagnostics.warning(offset, message);
+
+            if let Some(version) = &scorer.model().untested_version {
+                let cause = format!("{file} is from {version}, which is newer than Tollgate was tested with");
+                self.diagnostics.mistake(offset, format!("{cause}, so it needs samples; {remedy}"));
+            } else {
+                let effect = "its scores are not checked against the training library";
+                self.diagnostics.warning(offset, format!("{file} has no samples, so {effect}; {remedy}"));
+            }
         }
 
         Ok(())
