@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use tollgate::server::Node;
 use tollgate_config::Config;
+use tollgate_formats::SchemaId;
 use tollgate_node::calls::system;
 use tollgate_procedures::builtin::registry::SchemaAppend;
 use tollgate_services::schema_registry::{Schemas, SchemasError};
@@ -46,8 +47,8 @@ fn registry_instances_see_each_others_changes() {
         assert_eq!(theirs.register("t", &schema("B")).await, Ok(2));
         assert_eq!(ours.register("t", &schema("B")).await, Ok(2), "the schema is already registered");
         assert_eq!(ours.register("u", &schema("C")).await, Ok(3));
-        assert_eq!(theirs.source(1).await.unwrap().unwrap().text, schema("A"));
-        assert_eq!(ours.source(99).await, Ok(None));
+        assert_eq!(theirs.source(SchemaId::Number(1)).await.unwrap().unwrap().text, schema("A"));
+        assert_eq!(ours.source(SchemaId::Number(99)).await, Ok(None));
     });
     node.stop();
 }
@@ -118,12 +119,18 @@ fn changes_load_in_pages_and_corruption_is_reported() {
             store(number, change.to_string().into_bytes()).await.expect("the change is stored");
         }
 
-        let text = node.schemas().source(40).await.expect("a response").expect("the schema exists").text;
+        let text = node
+            .schemas()
+            .source(SchemaId::Number(40))
+            .await
+            .expect("a response")
+            .expect("the schema exists")
+            .text;
         assert!(text.contains("\"R39\""));
 
         store(40, b"nonsense".to_vec()).await.expect("the change is stored");
         let fresh = Schemas::new(&Default::default(), node.router().clone()).unwrap();
-        let error = fresh.source(1).await.expect_err("the corrupt change is detected");
+        let error = fresh.source(SchemaId::Number(1)).await.expect_err("the corrupt change is detected");
         assert!(matches!(error, SchemasError::Corrupt(_)), "{error}");
     });
     node.stop();

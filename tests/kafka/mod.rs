@@ -7,4 +7,5 @@ mod exactly_once;
 mod import;
 mod lag;
 mod protocol;
+mod registry;
 mod retention;

@@ -14,7 +14,7 @@ use tollgate_engine::{
     call::{Call, PartitionId, Target},
     ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter, SPLIT_RECORDS_MAX},
 };
-use tollgate_formats::Decoder;
+use tollgate_formats::{Decoder, SchemaId};
 use tollgate_node::calls::system::{CallHandle, SystemCalls};
 use tollgate_procedures::{
     Kind,
@@ -25,7 +25,9 @@ use tollgate_protocol::kafka::{
     records::{Batch, Records},
 };
 use tollgate_rules::OnError;
-use tollgate_services::records::{RecordReader, SourceRecord, UnknownSchema, encode_header};
+use tollgate_services::records::{
+    RecordReader, SourceRecord, UnknownSchema, VALUE_SCHEMA_HEADER, encode_header,
+};
 use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
 /// Maximum number of undecodable records listed in an error response.
@@ -53,7 +55,7 @@ pub(crate) struct Inbound<'a> {
 pub(crate) enum AddOutcome {
     Calls(BatchCalls),
     /// No calls were added, because these schemas must be fetched first.
-    UnknownSchemas(BTreeSet<u32>),
+    UnknownSchemas(BTreeSet<SchemaId>),
 }
 
 /// The calls that process one batch.
@@ -240,7 +242,7 @@ impl Inbound<'_> {
         batches: &mut IngestBatches<'_>,
         records_before: u32,
         budget: &mut ProduceBudget,
-    ) -> Result<BTreeSet<u32>, ProduceError> {
+    ) -> Result<BTreeSet<SchemaId>, ProduceError> {
         let mut rejected: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let mut headers = Vec::new();
@@ -269,6 +271,7 @@ impl Inbound<'_> {
                 key: record.key,
                 value: record.value,
                 headers: &headers,
+                schema_header: VALUE_SCHEMA_HEADER,
             };
             let push = |converted: &IngestRecord<'_>| {
                 if let IngestCall::Unreadable(reason) = converted.call

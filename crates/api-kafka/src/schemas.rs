@@ -9,7 +9,7 @@ use crate::{
     topics::{Content, ProcedureTopic, Topic},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tollgate_formats::{Decoder, WriterSchema};
+use tollgate_formats::{Decoder, SchemaId, WriterSchema};
 use tollgate_protocol::kafka::messages::ErrorCode;
 use tollgate_services::{records::SCHEMA_BYTES_MAX, schema_registry::SchemasError};
 use tollgate_sys::{clock, offload};
@@ -62,7 +62,7 @@ pub(crate) async fn fetch_missing(
     broker: &Arc<KafkaBroker>,
     procedure: &ProcedureTopic,
     decoder: &mut Decoder,
-    ids: &BTreeSet<u32>,
+    ids: &BTreeSet<SchemaId>,
 ) -> Result<(), ProduceError> {
     if ids.len() > NEW_SCHEMAS_MAX {
         let text = format!("batch uses {} unknown schemas; the limit is {NEW_SCHEMAS_MAX}", ids.len());

@@ -15,7 +15,7 @@ use std::{
 use tollgate_config::TopicConfig;
 use tollgate_engine::high_watermarks::{HighWatermarks, StreamWatermarks, TopicWatermarks};
 use tollgate_formats::{
-    Decoder, Encoder, FormatError, Options, WriterSchema,
+    Decoder, Encoder, FormatError, Options, SchemaId, WriterSchema,
     topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
 };
 use tollgate_procedures::builtin::logs::LogRead;
@@ -213,7 +213,7 @@ impl ProcedureTopic {
     }
 
     /// Caches a writer schema in the decoder, after emptying the cache if it is full.
-    pub(crate) fn add_schema(&self, id: u32, schema: WriterSchema) {
+    pub(crate) fn add_schema(&self, id: SchemaId, schema: WriterSchema) {
         let mut shared = self.decoder.write();
         let decoder = Arc::make_mut(&mut shared);
         decoder.evict_schemas(records::SCHEMA_BYTES_MAX);

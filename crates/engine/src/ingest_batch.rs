@@ -244,17 +244,17 @@ impl<'a> IngestReader<'a> {
         let length = i32::from_le_bytes(self.read_array());
         Some(self.bytes(usize::try_from(length).ok()?))
     }
+}
 
-    /// Decodes a record's headers in order.
-    pub(crate) fn headers(headers: &'a [u8]) -> impl Iterator<Item = (&'a str, Option<&'a [u8]>)> {
-        let mut reader = IngestReader { rest: headers };
-        std::iter::from_fn(move || {
-            if reader.rest.is_empty() {
-                return None;
-            }
-            Some((text(reader.read_nullable()?), reader.read_nullable()))
-        })
-    }
+/// Decodes a record's headers in order.
+pub fn headers(headers: &[u8]) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+    let mut reader = IngestReader { rest: headers };
+    std::iter::from_fn(move || {
+        if reader.rest.is_empty() {
+            return None;
+        }
+        Some((text(reader.read_nullable()?), reader.read_nullable()))
+    })
 }
 
 fn text(bytes: &[u8]) -> &str {
@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(read, header);
         assert_eq!(reader.collect::<Vec<_>>(), records);
 
-        let read: Vec<_> = IngestReader::headers(&headers).collect();
+        let read: Vec<_> = super::headers(&headers).collect();
         assert_eq!(read, [("h", None), ("h", Some(&b"1"[..]))]);
     }
 }

@@ -3,14 +3,14 @@
 use crate::{
     csv::CsvReader,
     error::{DecodeError, FormatError},
-    framed::{FramedReader, WriterSchema},
+    framed::{self, FramedReader, SchemaId, WriterSchema},
     json::JsonReader,
     options::{Format, Options},
     parameter::ParameterTarget,
     schema::{SchemaSource, SchemaType},
     selection::{SchemaFields, Selection},
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use tollgate_procedures::{Procedure, parameter::Parameter};
 use tollgate_schema::{codec::ParamWriter, types::Type};
 
@@ -148,7 +148,7 @@ impl Decoder {
     }
 
     /// Adds a schema that this decoder has prepared, typically after [`DecodeError::UnknownSchema`].
-    pub fn add_schema(&mut self, id: u32, schema: WriterSchema) {
+    pub fn add_schema(&mut self, id: SchemaId, schema: WriterSchema) {
         if let Reader::Framed(reader) = &mut self.reader {
             reader.schemas.insert(id, schema);
         }
@@ -160,6 +160,23 @@ impl Decoder {
             && reader.cached_bytes() > bytes_max
         {
             reader.schemas.clear();
+        }
+    }
+
+    /// Returns a record's value as the other methods expect it. `header` is called for the formats that have
+    /// schemas, and returns the Kafka header with the value's schema ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the schema ID is malformed.
+    pub fn with_schema_id<'v>(
+        &self,
+        value: &'v [u8],
+        header: impl FnOnce() -> Option<&'v [u8]>,
+    ) -> Result<Cow<'v, [u8]>, DecodeError> {
+        match self.reader {
+            Reader::Framed(_) => framed::join(header(), value),
+            Reader::Csv(_) | Reader::Json(_) => Ok(value.into()),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Errors in topic properties, schemas and individual messages.
 
+use crate::SchemaId;
+
 /// An invalid topic declaration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
@@ -53,5 +55,5 @@ pub enum DecodeError {
     Malformed { reason: String },
     /// A schema ID that the decoder has not seen. Add the schema to the decoder and retry.
     #[error("value: unknown schema ID {id}")]
-    UnknownSchema { id: u32 },
+    UnknownSchema { id: SchemaId },
 }

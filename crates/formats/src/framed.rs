@@ -1,4 +1,7 @@
 //! Records in the Confluent wire format: a zero byte, a 4-byte schema ID and the data.
+//!
+//! A producer can move everything before the data to a Kafka header, where it writes the byte 1 and the
+//! schema's 16-byte GUID instead. [`join`] puts that header back in front of the data.
 
 use crate::{
     DecodeError, avro,
@@ -8,20 +11,61 @@ use crate::{
     selection::{SchemaFields, Selected, Selection},
 };
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
+use uuid::Uuid;
 
 /// The first byte of the header.
 pub(crate) const MAGIC: u8 = 0;
+/// The first byte of a header that has a GUID.
+const GUID_MAGIC: u8 = 1;
 /// The minimum size that a cached schema counts for, which covers its fixed overhead.
 const SCHEMA_BYTES_MIN: usize = 8 << 10;
 
+const NO_HEADER: &str = "missing Confluent header: expected a zero byte and a schema ID";
+
+/// A record's reference to its schema in the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SchemaId {
+    Number(u32),
+    Guid(Uuid),
+}
+
+impl fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SchemaId::Number(number) => number.fmt(f),
+            SchemaId::Guid(guid) => guid.fmt(f),
+        }
+    }
+}
+
 /// Returns the schema ID and the data of a record, or `None` if it has no Confluent header.
-pub fn split_header(record: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, data) = record.strip_prefix(&[MAGIC])?.split_first_chunk::<4>()?;
-    Some((u32::from_be_bytes(*id), data))
+pub fn split_header(record: &[u8]) -> Option<(SchemaId, &[u8])> {
+    match record.split_first()? {
+        (&MAGIC, rest) => {
+            rest.split_first_chunk().map(|(id, data)| (SchemaId::Number(u32::from_be_bytes(*id)), data))
+        }
+        (&GUID_MAGIC, rest) => {
+            rest.split_first_chunk().map(|(guid, data)| (SchemaId::Guid(Uuid::from_bytes(*guid)), data))
+        }
+        _ => None,
+    }
+}
+
+/// Returns a record with its Confluent header in front, given the Kafka header that may hold it.
+pub(crate) fn join<'v>(header: Option<&[u8]>, value: &'v [u8]) -> Result<Cow<'v, [u8]>, DecodeError> {
+    let malformed = |reason: &str| Err(DecodeError::Malformed { reason: reason.to_owned() });
+    match header {
+        Some(header) if split_header(header).is_none() => malformed("the header has no valid schema ID"),
+        Some(header) => Ok([header, value].concat().into()),
+        // Otherwise, random bytes would make a reader wait for a registry that has no route for GUIDs.
+        None if value.starts_with(&[GUID_MAGIC]) => malformed(NO_HEADER),
+        None => Ok(value.into()),
+    }
 }
 
 /// A producer's schema, prepared for one decoder.
@@ -60,7 +104,7 @@ impl fmt::Debug for WriterSchema {
 pub(crate) struct FramedReader {
     schema_type: SchemaType,
     pub(crate) selection: Arc<Selection>,
-    pub(crate) schemas: BTreeMap<u32, WriterSchema>,
+    pub(crate) schemas: BTreeMap<SchemaId, WriterSchema>,
 }
 
 impl FramedReader {
@@ -141,9 +185,7 @@ impl FramedReader {
 
     pub(crate) fn read(&self, message: &[u8]) -> Result<Selected<Item>, DecodeError> {
         let malformed = |reason| DecodeError::Malformed { reason };
-        let (id, data) = split_header(message).ok_or_else(|| {
-            malformed("missing Confluent header: expected a zero byte and a schema ID".to_owned())
-        })?;
+        let (id, data) = split_header(message).ok_or_else(|| malformed(NO_HEADER.to_owned()))?;
         let schema = self.schemas.get(&id).ok_or(DecodeError::UnknownSchema { id })?;
 
         let read = || match &schema.reader {

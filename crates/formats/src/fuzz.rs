@@ -122,7 +122,7 @@ pub fn protobuf(message: &[u8]) -> Result<(), DecodeError> {
 fn decode_framed(input_format: Format, source: &SchemaSource, message: &[u8]) -> Result<(), DecodeError> {
     let options = Options { input_format, ..Options::default() };
     let mut decoder = Decoder::new(&parameters(), &options).expect("the build supports the format");
-    decoder.add_schema(0, decoder.prepare_schema(source));
+    decoder.add_schema(crate::SchemaId::Number(0), decoder.prepare_schema(source));
 
     let mut out = Vec::new();
     let result = decoder.decode(None, Some(message), &mut out);

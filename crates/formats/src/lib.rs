@@ -39,7 +39,7 @@ mod tests;
 pub use decoder::{Decoder, Member};
 pub use encoder::Encoder;
 pub use error::{DecodeError, FormatError, InvalidSchema};
-pub use framed::{WriterSchema, split_header};
+pub use framed::{SchemaId, WriterSchema, split_header};
 pub use item::decimal_text;
 pub use options::{Format, Options};
 pub use selection::{DeclaredFields, SchemaFields};

@@ -39,7 +39,7 @@ use tollgate_procedures::{
 };
 use tollgate_rules::runtime::{backlog, lists::ListExpiries};
 use tollgate_schema::timestamp;
-use tollgate_services::records::{SourceRecord, UnknownSchema, encode_header};
+use tollgate_services::records::{SourceRecord, UnknownSchema, VALUE_SCHEMA_HEADER, encode_header};
 use tollgate_sys::clock;
 
 /// The limits on a batch, which is one transaction and so delays other calls while it runs.
@@ -400,6 +400,7 @@ impl Reader {
             key: message.key(),
             value: message.payload(),
             headers,
+            schema_header: VALUE_SCHEMA_HEADER,
         });
         let records = Vec::from_iter(records);
 
@@ -449,6 +450,7 @@ impl Reader {
             key: None,
             value: None,
             headers: &[],
+            schema_header: VALUE_SCHEMA_HEADER,
         };
         batch.push(&empty.to_ingest(imports::PARTITION, call));
         batch

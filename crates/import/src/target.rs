@@ -7,7 +7,7 @@ use tollgate_engine::{
     call::PartitionId,
     ingest_batch::{IngestCall, IngestRecord, IngestWriter},
 };
-use tollgate_formats::{DecodeError, Decoder, Format, FormatError, Options, WriterSchema};
+use tollgate_formats::{DecodeError, Decoder, Format, FormatError, Options, SchemaId, WriterSchema};
 use tollgate_node::calls::router::CallRouter;
 use tollgate_procedures::{
     builtin::imports,
@@ -31,7 +31,8 @@ use tollgate_schema::{
 };
 use tollgate_services::{
     records::{
-        self, NoTokenKey, RecordReader, SCHEMA_BYTES_MAX, SourceRecord, UnknownSchema, failure_reason,
+        self, KEY_SCHEMA_HEADER, NoTokenKey, RecordReader, SCHEMA_BYTES_MAX, SourceRecord, UnknownSchema,
+        failure_reason,
     },
     schema_registry::{Schemas, SchemasError},
 };
@@ -211,7 +212,11 @@ impl Target {
     }
 
     /// Caches a writer schema, and returns whether the registry has it.
-    pub(crate) async fn fetch_schema(&mut self, schemas: &Schemas, id: u32) -> Result<bool, SchemasError> {
+    pub(crate) async fn fetch_schema(
+        &mut self,
+        schemas: &Schemas,
+        id: SchemaId,
+    ) -> Result<bool, SchemasError> {
         let source = match schemas.source(id).await {
             Ok(Some(source)) => Ok(source),
             Ok(None) => return Ok(false),
@@ -236,7 +241,7 @@ impl Target {
         &self,
         router: &CallRouter,
         records: &[SourceRecord<'_>],
-        absent_schemas: &BTreeSet<u32>,
+        absent_schemas: &BTreeSet<SchemaId>,
         batch: &mut IngestWriter,
     ) -> Result<Result<(), UnknownSchema>, NoTokenKey> {
         let is_absent = |id| absent_schemas.contains(&id);
@@ -314,7 +319,7 @@ impl Target {
     /// Returns the value of each field of a record, which is NULL if it is omitted.
     fn values(&self, fields: &[Parameter], record: &SourceRecord<'_>) -> Result<Vec<Value>, DecodeError> {
         let mut set = Vec::new();
-        self.decoder.decode(record.key, record.value, &mut set)?;
+        self.decoder.decode(record.key, record.value_for(&self.decoder)?.as_deref(), &mut set)?;
 
         let mut reader = ParamReader::new(&set).expect("a decoder writes a valid parameter set");
         let value = |field: &Parameter| match reader.next().and_then(Result::ok) {
@@ -385,10 +390,14 @@ impl Deletes {
     /// Returns the decoder for a record without a value, and the record as that decoder expects it.
     fn prepare<'r>(&self, record: &SourceRecord<'r>) -> (&Decoder, SourceRecord<'r>) {
         // A JSON object starts with a brace, and the schema registry's header with a zero.
-        let is_structured = matches!(record.key, Some([b'{' | 0, ..]));
+        let is_structured =
+            matches!(record.key, Some([b'{' | 0, ..])) || record.header(KEY_SCHEMA_HEADER).is_some();
         match &self.plain {
             Some(plain) if !is_structured => (plain, *record),
-            _ => (&self.structured, SourceRecord { value: record.key, ..*record }),
+            _ => (
+                &self.structured,
+                SourceRecord { value: record.key, schema_header: KEY_SCHEMA_HEADER, ..*record },
+            ),
         }
     }
 
@@ -407,7 +416,7 @@ fn push_call(
     call: Result<impl Message, DecodeError>,
     record: &SourceRecord<'_>,
     has_secrets: bool,
-    is_absent: impl Fn(u32) -> bool,
+    is_absent: impl Fn(SchemaId) -> bool,
     batch: &mut IngestWriter,
 ) -> Result<(), UnknownSchema> {
     let record = if has_secrets { record.without_content() } else { *record };

@@ -1,12 +1,13 @@
 //! Converts Kafka records to procedure calls, whether they are produced to this server or imported.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 use tollgate_engine::{
     call::{PartitionId, Target},
     ingest_batch::{self, IngestCall, IngestRecord},
 };
 use tollgate_formats::{
-    DecodeError, Decoder, FormatError, Member, Options, SchemaFields, schema::SchemaType, split_header,
+    DecodeError, Decoder, FormatError, Member, Options, SchemaFields, SchemaId, schema::SchemaType,
+    split_header,
 };
 use tollgate_node::calls::router::CallRouter;
 use tollgate_procedures::{Kind, Procedure, parameter::ParameterError};
@@ -26,6 +27,10 @@ use tollgate_sys::clock;
 /// for each schema that uses it, because each has its own parsed copy.
 pub const SCHEMA_BYTES_MAX: usize = 8 << 20;
 
+/// The headers in which Confluent's serializers can put the schema ID of a record's value and key.
+pub const VALUE_SCHEMA_HEADER: &str = "__value_schema_id";
+pub const KEY_SCHEMA_HEADER: &str = "__key_schema_id";
+
 /// The reason that records cannot call a procedure.
 #[derive(Debug, thiserror::Error)]
 pub enum DecoderError {
@@ -44,7 +49,7 @@ pub struct NoTokenKey;
 
 /// The ID of a schema that must be fetched before a record can be decoded.
 #[derive(Clone, Copy, Debug)]
-pub struct UnknownSchema(pub u32);
+pub struct UnknownSchema(pub SchemaId);
 
 /// A Kafka record. See [`IngestRecord`] for the fields.
 #[derive(Clone, Copy)]
@@ -57,12 +62,28 @@ pub struct SourceRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// The output of [`encode_header`] for each header.
     pub headers: &'a [u8],
+    /// The name of the header that can have the schema ID of `value`.
+    pub schema_header: &'static str,
 }
 
 impl<'a> SourceRecord<'a> {
     /// Returns the record without the parts that its dead letter would store.
     pub fn without_content(&self) -> SourceRecord<'a> {
         SourceRecord { key: None, value: None, headers: &[], ..*self }
+    }
+
+    /// Returns the value of the last header with this name.
+    pub fn header(&self, name: &str) -> Option<&'a [u8]> {
+        ingest_batch::headers(self.headers).filter(|(found, _)| *found == name).last()?.1
+    }
+
+    /// Returns the value as `decoder` expects it. See [`Decoder::with_schema_id`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the schema ID is malformed.
+    pub fn value_for(&self, decoder: &Decoder) -> Result<Option<Cow<'a, [u8]>>, DecodeError> {
+        self.value.map(|value| decoder.with_schema_id(value, || self.header(self.schema_header))).transpose()
     }
 
     pub fn to_ingest(&self, partition: PartitionId, call: IngestCall<'a>) -> IngestRecord<'a> {
@@ -200,7 +221,7 @@ impl<'a> RecordReader<'a> {
     pub fn convert(
         &mut self,
         record: &SourceRecord<'_>,
-        is_absent: impl Fn(u32) -> bool,
+        is_absent: impl Fn(SchemaId) -> bool,
         mut push: impl FnMut(&IngestRecord<'_>),
     ) -> Result<(), UnknownSchema> {
         // A source field or a plaintext card number could appear anywhere in the record.
@@ -218,8 +239,7 @@ impl<'a> RecordReader<'a> {
             let mut set = std::mem::take(&mut self.set);
             set.clear();
 
-            let partition =
-                self.prepared(record.key, record.value, &mut set).and_then(|()| self.partition_of(&set));
+            let partition = self.prepared(record, &mut set).and_then(|()| self.partition_of(&set));
             let outcome =
                 partition.map(|partition| push(&record.to_ingest(partition, IngestCall::Parameters(&set))));
             self.set = set;
@@ -314,13 +334,8 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Decodes a record into the empty `set`, and computes the policy's inputs and tokens.
-    fn prepared(
-        &self,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        set: &mut Vec<u8>,
-    ) -> Result<(), DecodeError> {
-        self.decode(key, value, set)?;
+    fn prepared(&self, record: &SourceRecord<'_>, set: &mut Vec<u8>) -> Result<(), DecodeError> {
+        self.decode(record.key, record.value_for(self.decoder)?.as_deref(), set)?;
         let prepared = self.router.prepare(self.procedure, self.policy, set);
         if let Some(prepared) = prepared.map_err(|error| field_error(self.policy, error))? {
             *set = prepared;
@@ -330,13 +345,15 @@ impl<'a> RecordReader<'a> {
 
     /// Returns the prepared events in a record.
     fn events(&self, record: &SourceRecord<'_>) -> Result<Vec<Event>, DecodeError> {
-        let SourceRecord { key, value, .. } = *record;
         let queued_us = record.is_imported.then(|| record.timestamp_ms.saturating_mul(1000));
         let token_key = self.router.token_key();
         let sets = match self.message_endpoint {
             Some((policy, endpoint)) => {
-                let message =
-                    endpoint.format.read(value.unwrap_or_default(), &endpoint.inputs, policy.event.fields());
+                let message = endpoint.format.read(
+                    record.value.unwrap_or_default(),
+                    &endpoint.inputs,
+                    policy.event.fields(),
+                );
                 message
                     .map_err(decode_error)?
                     .prepared_events(policy, token_key, queued_us, clock::wall_us())
@@ -344,7 +361,7 @@ impl<'a> RecordReader<'a> {
             }
             None => {
                 let mut set = Vec::new();
-                self.prepared(key, value, &mut set)?;
+                self.prepared(record, &mut set)?;
                 vec![set]
             }
         };

@@ -4,7 +4,7 @@ use super::{CallOutcome, Partition};
 use crate::{
     call::Call,
     failure::Failure,
-    ingest_batch::{IngestHeader, IngestReader, IngestRecord},
+    ingest_batch::{self, IngestHeader, IngestReader, IngestRecord},
     shares,
 };
 use std::borrow::Cow;
@@ -176,7 +176,7 @@ fn write_dead_letters(
         });
         let [key, value, encoded_headers] = parts.each_ref().map(Option::as_deref);
 
-        let mut headers = Vec::from_iter(IngestReader::headers(encoded_headers.unwrap_or_default()));
+        let mut headers = Vec::from_iter(ingest_batch::headers(encoded_headers.unwrap_or_default()));
         if parts.iter().flatten().any(|part| matches!(part, Cow::Owned(_))) {
             headers.push(("tollgate.redacted", Some(b"true")));
         }

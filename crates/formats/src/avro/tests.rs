@@ -21,7 +21,10 @@ pub(super) fn parse(text: &str) -> Result<Schema, String> {
 }
 
 fn add_schema(decoder: &mut Decoder, id: u32, text: &str) {
-    decoder.add_schema(id, decoder.prepare_schema(&SchemaSource::new(SchemaType::Avro, text)));
+    decoder.add_schema(
+        crate::SchemaId::Number(id),
+        decoder.prepare_schema(&SchemaSource::new(SchemaType::Avro, text)),
+    );
 }
 
 fn incompatibilities(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
@@ -44,7 +47,10 @@ fn rows_round_trip() {
         assert_eq!(message[..5], [0, 0, 1, 0x11, 0x70]);
 
         if round == 0 {
-            assert_eq!(decoded(&decoder, None, Some(&message)), Err(DecodeError::UnknownSchema { id: ID }));
+            assert_eq!(
+                decoded(&decoder, None, Some(&message)),
+                Err(DecodeError::UnknownSchema { id: crate::SchemaId::Number(ID) })
+            );
             add_schema(&mut decoder, ID, encoder.value_schema().unwrap());
         }
 
@@ -426,7 +432,7 @@ fn nested_and_referenced_fields_are_selected_by_path() {
         {"name":"device_id","type":"int"},{"name":"extras","type":{"type":"map","values":"int"}}]}]"#;
     let mut source = SchemaSource::new(SchemaType::Avro, event);
     source.references.push(("Device".to_owned(), device.to_owned()));
-    decoder.add_schema(0, decoder.prepare_schema(&source));
+    decoder.add_schema(crate::SchemaId::Number(0), decoder.prepare_schema(&source));
 
     let read = |data: &[u8]| {
         decoded(&decoder, None, Some(&[&[0; 5], data].concat())).map_err(|error| error.to_string())
@@ -478,12 +484,15 @@ fn eviction_counts_references_and_spares_clones() {
     let text = r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"}]}"#;
     let references = vec![("r".to_owned(), format!("{text:20000}"))];
     let source = SchemaSource { references, ..SchemaSource::new(SchemaType::Avro, r#""r""#) };
-    decoder.add_schema(0, decoder.prepare_schema(&source));
+    decoder.add_schema(crate::SchemaId::Number(0), decoder.prepare_schema(&source));
 
     decoder.evict_schemas(21_000);
     let in_use = decoder.clone();
     decoder.evict_schemas(19_000);
-    assert_eq!(decoded(&decoder, None, Some(&[0; 6])), Err(DecodeError::UnknownSchema { id: 0 }));
+    assert_eq!(
+        decoded(&decoder, None, Some(&[0; 6])),
+        Err(DecodeError::UnknownSchema { id: crate::SchemaId::Number(0) })
+    );
     assert_eq!(decoded(&in_use, None, Some(&[0; 6])), Ok(vec![Value::Integer(0)]));
 }
 

@@ -33,7 +33,7 @@ fn source(text: &str) -> SchemaSource {
 fn read(data: &[u8], name: &str, target: Type) -> Result<Value, String> {
     let parameters = [Parameter { nullable: true, ..parameter(name, target) }];
     let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "protobuf")])).unwrap();
-    decoder.add_schema(0, decoder.prepare_schema(&source(PAYMENT)));
+    decoder.add_schema(crate::SchemaId::Number(0), decoder.prepare_schema(&source(PAYMENT)));
     let values = decoded(&decoder, None, Some(&[&[0; 5], data].concat()));
     values.map(|mut values| values.remove(0)).map_err(|error| error.to_string())
 }

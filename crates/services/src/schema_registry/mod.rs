@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::sync::Arc;
 use tollgate_config::schema_registry::SchemaRegistryConfig;
-use tollgate_formats::{Encoder, schema::SchemaSource};
+use tollgate_formats::{Encoder, SchemaId, schema::SchemaSource};
 use tollgate_node::calls::{CallError, router::CallRouter};
 
 /// The characters to percent-encode in a path segment.
@@ -95,8 +95,15 @@ impl Schemas {
     }
 
     /// Returns the schema with this ID and all that it references, or `None` if it does not exist.
-    pub async fn source(&self, id: u32) -> Result<Option<SchemaSource>, SchemasError> {
-        let Some(root) = self.definition(format!("/schemas/ids/{id}"), "").await? else { return Ok(None) };
+    pub async fn source(&self, id: SchemaId) -> Result<Option<SchemaSource>, SchemasError> {
+        let path = match (id, &self.0) {
+            (SchemaId::Number(number), _) => format!("/schemas/ids/{number}"),
+            (SchemaId::Guid(guid), Source::External(_)) => format!("/schemas/guids/{guid}"),
+            // The built-in registry assigns no GUIDs.
+            (SchemaId::Guid(_), Source::LocalRegistry(_)) => return Ok(None),
+        };
+
+        let Some(root) = self.definition(path, "").await? else { return Ok(None) };
         let mut resolver = Resolver::new(root);
         while let Some(reference) = resolver.next_reference() {
             let subject = utf8_percent_encode(&reference.subject, PATH_SEGMENT);
@@ -113,7 +120,7 @@ impl Schemas {
         let response = self.handle(request).await?;
         match response.status {
             200 => response.read().map(Some),
-            404 => Ok(None),
+            404 if response.reports_absence() => Ok(None),
             _ => Err(response.to_error()),
         }
     }
@@ -162,6 +169,17 @@ impl RegistryResponse {
         let status = self.status;
         serde_json::from_slice(&self.body)
             .map_err(|error| SchemasError::Status { status, reason: error.to_string() })
+    }
+
+    /// Returns whether the registry itself says that a subject, version or schema does not exist. A proxy
+    /// without a route to it also returns 404, as does a wrong URL.
+    fn reports_absence(&self) -> bool {
+        #[derive(Deserialize)]
+        struct ErrorBody {
+            error_code: u32,
+        }
+
+        self.read().is_ok_and(|body: ErrorBody| matches!(body.error_code, 40401..=40403))
     }
 
     fn to_error(&self) -> SchemasError {
