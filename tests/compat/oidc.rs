@@ -30,7 +30,7 @@ fn start() -> (Provider, Server) {
     BufReader::new(provider.process.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
     let config = format!(
         "{GROUPS}[security.oidc]\nissuer = 'http://{address}'\nclient_id = 'tollgate'\nclient_secret_file = 'secret'\n\
-         public_url = 'http://localhost:1'\n"
+         public_url = 'http://localhost:1'\naudience = 'api'\n"
     );
 
     (
@@ -78,7 +78,12 @@ fn browser_login_accepts_each_code_once() {
             .json();
     assert_eq!((&session["user"], &session["roles"]), (&json!("ann@metro.example"), &json!(["analyst"])));
     assert_eq!(finish(&callback, &cookie).reply.status, 401);
-    assert_recorded(&server, "login_refused||http 127.0.0.1|the provider rejected the authorization code");
+    let refused =
+        "login_refused||http 127.0.0.1|the provider rejected the authorization code with invalid_grant";
+    assert_recorded(&server, refused);
+
+    let denied = finish("GET /api/v1/session/oidc/callback?error=access_denied", &cookie).reply;
+    assert!(denied.status == 401 && denied.body.contains("access_denied"), "{}", denied.body);
     assert_eq!(finish(&other_callback, &other_cookie).header("location: "), "/console/");
 }
 
@@ -96,6 +101,7 @@ fn bearer_token_requires_valid_signature_and_claims() {
     }
 
     assert_eq!(status("kid=padded"), 200);
+    assert_eq!(status("aud=api"), 200);
 
     let forgeries = [
         "alg=none",
@@ -109,6 +115,8 @@ fn bearer_token_requires_valid_signature_and_claims() {
         "groups=staff",
         "email=admin",
         "email_verified=false",
+        "xms_edov=false",
+        "sub=",
     ];
 
     for overrides in forgeries {
@@ -116,4 +124,29 @@ fn bearer_token_requires_valid_signature_and_claims() {
     }
 
     assert_recorded(&server, "login_refused||http 127.0.0.1|the token has no valid signature");
+}
+
+#[test]
+fn user_is_bound_to_the_first_subject_until_they_are_removed() {
+    let (provider, mut server) = start();
+    let add = |server: &Server| {
+        post_as_admin(server, "users/ann@metro.example", json!({ "roles": ["monitor"], "create": true }));
+    };
+    let statuses = |server: &Server, subjects: [&str; 2]| {
+        subjects.map(|subject| {
+            let token = http::get(provider.address, &format!("/mint?sub={subject}")).unwrap().body;
+            status_with(server, 1, &[&format!("Authorization: Bearer {token}")])
+        })
+    };
+
+    add(&server);
+    assert_eq!(statuses(&server, ["ann", "successor"]), [200, 401]);
+
+    server.kill();
+    server.restart();
+    assert_eq!(statuses(&server, ["successor", "ann"]), [401, 200]);
+
+    server.request(&user("admin"), "DELETE", "/api/v1/users/ann@metro.example", "").unwrap();
+    add(&server);
+    assert_eq!(statuses(&server, ["successor", "ann"]), [200, 401]);
 }

@@ -13,12 +13,12 @@ const published = Object.entries(keys).map(([kid, pair]) => ({ kid, ...pair.publ
 // The RSA key again, restricted to one algorithm, with a null member and a leading zero in its modulus.
 const n = Buffer.concat([Buffer.alloc(1), Buffer.from(published[0].n, "base64url")]).toString("base64url");
 published.push({ ...published[0], kid: "padded", alg: "RS256", crv: null, n });
+const user = { sub: "ann", email: "ann@metro.example", email_verified: true, groups: ["staff", "risk"] };
 const logins = new Map();
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 
 function token({ alg = "RS256", kid = alg in keys ? alg : "RS256", key, tamper, ...overrides }) {
-  const claims = { iss: issuer, aud: ["tollgate"], exp: Date.now() / 1000 + 600, email: "ann@metro.example",
-    groups: ["staff", "risk"], ...overrides };
+  const claims = { iss: issuer, aud: ["tollgate"], exp: Date.now() / 1000 + 600, ...user, ...overrides };
   const header = encoded({ alg, kid });
   const signed = `${header}.${encoded(claims)}`;
   const { privateKey, publicKey } = key ? rsa() : keys[alg] ?? keys.RS256;
@@ -35,11 +35,15 @@ function token({ alg = "RS256", kid = alg in keys ? alg : "RS256", key, tamper, 
 
 function redeem(form, authorization) {
   if (authorization !== `Basic ${btoa("tollgate:top+secret")}`) return [401, { error: "invalid_client" }];
+  if (form.has("client_id")) return [400, { error: "invalid_request" }];
   const login = logins.get(form.get("code"));
   logins.delete(form.get("code"));
   const challenge = crypto.createHash("sha256").update(form.get("code_verifier")).digest("base64url");
   const isValid = login?.code_challenge === challenge && login.redirect_uri === form.get("redirect_uri");
-  return isValid ? [200, { id_token: token({ nonce: login.nonce }) }] : [400, { error: "invalid_grant" }];
+  if (!isValid) return [400, { error: "invalid_grant" }];
+  // In the code flow, only UserInfo has these claims.
+  const omitted = { email: undefined, email_verified: undefined, groups: undefined };
+  return [200, { id_token: token({ nonce: login.nonce, ...omitted }), access_token: "opaque" }];
 }
 
 function respond(request, body) {
@@ -50,7 +54,9 @@ function respond(request, body) {
   switch (url.pathname) {
     case "/.well-known/openid-configuration":
       return [200, { issuer, authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`,
-        jwks_uri: `${issuer}/keys` }];
+        userinfo_endpoint: `${issuer}/userinfo`, jwks_uri: `${issuer}/keys` }];
+    case "/userinfo":
+      return request.headers.authorization === "Bearer opaque" ? [200, user] : [401, {}];
     case "/keys":
       return [200, { keys: published }];
     case "/authorize":

@@ -105,7 +105,14 @@ fn certificate_is_reloaded_without_restart() {
         .expect("the key mismatch is logged");
     assert!(trusts(&old) && !trusts(&new));
 
+    let health = |authority: &Authority| {
+        let credentials = Credentials { ca_file: Some(authority.file()), ..user("admin") };
+        server.request(&credentials, "GET", "/api/v1/health", "").unwrap().body
+    };
+    wait::until_true(|| health(&old).contains("certificates")).expect("the failure is reported");
+
     fs::copy(key, old.file().with_file_name("server.key")).unwrap();
     wait::until_true(|| trusts(&new)).expect("the new certificate is served");
+    wait::until_true(|| !health(&new).contains("certificates")).expect("the report ends");
     assert!(before.call("@Ping", &[]).unwrap().is_success());
 }

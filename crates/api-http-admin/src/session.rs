@@ -23,7 +23,7 @@ use tollgate_api_http::{
 use tollgate_node::security::{
     self, Caller,
     accounts::Change,
-    oidc::{CALLBACK, Provider},
+    oidc::{self, CALLBACK, Provider},
 };
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_registry::privileges::Permission;
@@ -252,13 +252,14 @@ async fn begin_sign_on(
 struct Callback {
     code: Option<String>,
     state: Option<String>,
+    error: Option<String>,
 }
 
 async fn finish_sign_on(
     State(context): AppState,
     Extension(anonymous): Extension<Caller>,
     headers: HeaderMap,
-    QueryParams(Callback { code, state }): QueryParams<Callback>,
+    QueryParams(Callback { code, state, error }): QueryParams<Callback>,
 ) -> Result<Response> {
     let security = &context.security;
     let provider = provider(&context)?;
@@ -269,11 +270,17 @@ async fn finish_sign_on(
         security.reject_login("", anonymous.origin, reason)
     };
     let (secret, next) = pending.ok_or_else(rejected)?;
+    if error.is_some() {
+        let reason =
+            format!("the identity provider rejected the login with {}", oidc::error_code(error.as_deref()));
+        return Err(security.reject_login("", anonymous.origin, &reason).into());
+    }
+
     let code = code.ok_or_else(rejected)?;
     let state = state.ok_or_else(rejected)?;
 
     let oidc_user = provider.finish_login(secret, &state, &code).await;
-    let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on")?;
+    let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on").await?;
     let next = URL_SAFE_NO_PAD.decode(next).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let session = set_cookie(&context, SESSION_COOKIE, &security.begin_session(&caller).await?, None);
     let redirect = Redirect::to(console_page(next.as_deref()));

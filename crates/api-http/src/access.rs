@@ -161,7 +161,7 @@ async fn authenticate_header(security: &Arc<Security>, credentials: &str, origin
         return Ok(security.log_in_with_api_key(token.trim(), origin, &connection.api_key).await?);
     }
     if is_bearer && let Some(provider) = &security.provider {
-        return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");
+        return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token").await;
     }
 
     let is_basic = scheme.eq_ignore_ascii_case("basic");
@@ -191,16 +191,14 @@ pub async fn log_in(
 }
 
 /// Logs in the user that the single sign-on provider authenticated.
-pub fn sign_on(
+pub async fn sign_on(
     security: &Arc<Security>,
     oidc_user: Result<OidcUser, SignOnError>,
     origin: Origin,
     method: &str,
 ) -> Result<Caller> {
     match oidc_user {
-        Ok(OidcUser { name, groups }) => {
-            Ok(security.log_in_external(&name, groups.iter().map(String::as_str), origin, method)?)
-        }
+        Ok(user) => Ok(security.log_in_from_provider(user, origin, method).await??),
         Err(SignOnError::Refused(reason)) => Err(security.reject_login("", origin, &reason).into()),
         Err(error) => Err(ApiError::unavailable("unavailable", error.to_string())),
     }

@@ -108,6 +108,8 @@ pub struct OidcConfig {
     pub scopes: String,
     pub user_claim: String,
     pub groups_claim: String,
+    /// A further audience that bearer tokens can have. Empty for none.
+    pub audience: String,
     /// PEM file with the CA certificates used to verify the issuer. If empty, the system trust store is used.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
@@ -143,6 +145,7 @@ impl Default for OidcConfig {
             scopes: "openid email".to_string(),
             user_claim: "email".to_string(),
             groups_claim: "groups".to_string(),
+            audience: String::new(),
             ca: PathBuf::new(),
         }
     }

@@ -23,7 +23,7 @@ use tollgate_api_volt::SystemState;
 use tollgate_config::Durability;
 use tollgate_engine::engine::Engine;
 use tollgate_node::{
-    background::promotion,
+    background::{WorkKind, promotion},
     peers::relay::IncomingRelay,
     ports::{
         balancer::Balancer,
@@ -200,8 +200,10 @@ fn spawn_tasks(
     sources.spawn(security::accept_relays(core.clone(), services.clone(), system_state, relays, balancer));
 
     let tls = services.ports.tls.clone();
-    tokio::spawn(security::renew_certificates(core.config.clone(), tls, core.cluster.clone()));
-    tokio::spawn(services.security.clone().run(core.cluster.clone()));
+    tokio::spawn(security::renew_certificates(core.clone(), tls));
+
+    let audit = core.board.supervisor.register(WorkKind::Storage, "audit log");
+    tokio::spawn(services.security.clone().run(core.cluster.clone(), audit));
     sources
 }
 

@@ -2,16 +2,14 @@
 //! accepting connections that other nodes forward.
 
 use super::components::{Core, Services};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc::Receiver;
 use tollgate_api_volt::{SystemState, serve_peer_statistics};
 use tollgate_config::Config;
 use tollgate_node::{
-    peers::{
-        cluster::Cluster,
-        relay::{IncomingRelay, Service},
-    },
+    background::WorkKind,
+    peers::relay::{IncomingRelay, Service},
     ports::{
         balancer::{Assignment, Balancer},
         client::ServerTls,
@@ -45,26 +43,25 @@ pub(super) fn check(
 }
 
 /// Reloads changed certificate files until the task is aborted.
-pub(super) async fn renew_certificates(
-    config: Arc<Config>,
-    tls: Option<Arc<ServerTls>>,
-    cluster: Option<Arc<Cluster>>,
-) {
-    while config.tls.is_enabled() || config.cluster.tls.is_enabled() {
+pub(super) async fn renew_certificates(core: Arc<Core>, tls: Option<Arc<ServerTls>>) {
+    if !core.config.tls.is_enabled() && !core.config.cluster.tls.is_enabled() {
+        return;
+    }
+
+    let work = core.board.supervisor.register(WorkKind::Storage, "certificates");
+    loop {
         tokio::time::sleep(RELOAD_INTERVAL).await;
         let tls = tls.clone();
-        let cluster = cluster.clone();
+        let cluster = core.cluster.clone();
+        let work = work.clone();
         let renew = move || {
-            if let Some(tls) = tls {
-                tls.reload();
-            }
-            if let Some(cluster) = cluster {
-                cluster.reload_certificates();
-            }
+            let clients = tls.map_or(Ok(()), |tls| tls.reload());
+            let peers = cluster.map_or(Ok(()), |cluster| cluster.reload_certificates());
+            clients.and(peers).context("cannot reload the certificate, keeping the current one")
         };
 
-        // This fails only during shutdown.
-        let _ = tokio::task::spawn_blocking(renew).await;
+        // The supervisor reports a failure, and the next round retries.
+        let _ = tokio::task::spawn_blocking(move || work.attempt(renew)).await;
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) const OIDC_TOKEN: Decoder = Decoder {
         let text = text(bytes);
         let (keys, token) = text.split_once('\n').unwrap_or((KEYS, &text));
         let keys: KeySet = serde_json::from_str(keys).unwrap_or_default();
-        let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audience: "a" });
+        let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audiences: &["a"] });
         assert!(claims.is_err() || token == TOKEN, "a modified token passed verification");
         outcome_of(claims)
     },

@@ -21,7 +21,7 @@ pub enum WorkKind {
     Webhook,
     /// The leader's upkeep of the data, such as firing timers and indexing decisions.
     Maintenance,
-    /// Each node's upkeep of its files, such as snapshots and compaction.
+    /// Each node's upkeep of its own files and queues, such as snapshots and compaction.
     Storage,
 }
 

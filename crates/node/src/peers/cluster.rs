@@ -342,8 +342,12 @@ impl Cluster {
     }
 
     /// Reloads the `[cluster.tls]` files if they have changed.
-    pub fn reload_certificates(&self) {
-        self.connector.reload();
+    ///
+    /// # Errors
+    ///
+    /// Fails if the new files are unusable. The current ones stay in use.
+    pub fn reload_certificates(&self) -> Result<()> {
+        self.connector.reload()
     }
 
     /// Waits one tick before reconnecting to `leader`, or less if the leader changes.

@@ -98,10 +98,8 @@ impl Connector {
     }
 
     /// Reloads the certificates if they have changed.
-    pub(super) fn reload(&self) {
-        if let Some(tls) = &self.0 {
-            tls.reload();
-        }
+    pub(super) fn reload(&self) -> Result<()> {
+        Ok(self.0.as_ref().map_or(Ok(()), Reloadable::reload)?)
     }
 
     /// Connects to `host:port`, and returns the other end's greeting.

@@ -69,8 +69,12 @@ impl ServerTls {
     }
 
     /// Reloads the certificate files if they have changed.
-    pub fn reload(&self) {
-        self.0.reload();
+    ///
+    /// # Errors
+    ///
+    /// Fails if the new files are unusable. The current ones stay in use.
+    pub fn reload(&self) -> Result<()> {
+        Ok(self.0.reload()?)
     }
 
     /// Performs the TLS handshake.

@@ -3,6 +3,7 @@
 
 use super::{
     api_key::{self, ApiKey},
+    binding::Binding,
     verifier::Verifier,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -120,6 +121,8 @@ pub enum Change {
     EndSession(String),
     /// User names, each with an address from which the user has logged in with a password.
     AddLoginAddresses(Vec<(String, IpAddr)>),
+    /// Binds a user to an account of the identity provider.
+    Bind(String, Binding),
 }
 
 impl Change {
@@ -157,6 +160,8 @@ pub struct Accounts {
     /// For each user, the addresses of successful password logins with the time each was first seen, oldest
     /// first.
     pub(super) login_addresses: BTreeMap<String, Vec<(IpAddr, i64)>>,
+    /// The identity provider's account of each user who has used single sign-on.
+    pub(super) bindings: BTreeMap<String, Binding>,
     /// The secret from which all nodes derive the salts of unknown and configured users.
     pub(super) salt_secret: Option<String>,
     /// Roles declared with `CREATE ROLE`. A built-in or stored role with the same name takes precedence.
@@ -237,6 +242,7 @@ impl Accounts {
             login_addresses: of_kind(entries, "addresses/")
                 .map(|(name, addresses)| (name, addresses.unwrap_or_default()))
                 .collect(),
+            bindings: of_kind(entries, "binding/").filter_map(|(name, found)| Some((name, found?))).collect(),
             ..Accounts::default()
         }
     }
@@ -269,6 +275,9 @@ impl Accounts {
 
         let addresses = (&before.login_addresses, &self.login_addresses);
         compare("addresses/", addresses, |addresses| serde_json::json!(addresses), &mut changes);
+
+        let bindings = (&before.bindings, &self.bindings);
+        compare("binding/", bindings, |binding| serde_json::json!(binding), &mut changes);
         changes
     }
 
@@ -453,7 +462,11 @@ impl Accounts {
                 next.sessions.remove(&key);
             }
             Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
+            Change::Bind(name, binding) => next.bind(name, binding),
         }
+
+        // This also covers the users that have left the configuration.
+        next.bindings.retain(|name, _| next.users.contains_key(name));
 
         let count =
             |accounts: &Accounts| accounts.users.len() + accounts.roles.len() + accounts.api_keys.len();

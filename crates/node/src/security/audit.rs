@@ -9,6 +9,7 @@ use super::{
     subject,
 };
 use crate::{
+    background::Work,
     calls::system::SystemCalls,
     peers::{
         cluster::{Cluster, Route},
@@ -194,7 +195,7 @@ impl Audit {
     }
 
     /// Writes events until the task is aborted.
-    pub(super) async fn write_all(&self, security: &Security, cluster: Option<&Cluster>) {
+    pub(super) async fn write_all(&self, security: &Security, cluster: Option<&Cluster>, work: &Work) {
         loop {
             self.backlog.lock().flush_counts(clock::wall_us(), false);
             // Events stay queued until they are confirmed, so a failed write loses none.
@@ -203,9 +204,10 @@ impl Audit {
             if count == 0 {
                 let _ = timeout(COUNTS_EVERY, self.wakeup.notified()).await;
             } else if let Err(error) = write(security, cluster, events).await {
-                tracing::debug!("cannot write the audit log, retrying: {error:#}");
-                sleep(RETRY).await;
+                // The queue is bounded, so a long backoff would lose events.
+                sleep(work.failed(error).min(RETRY)).await;
             } else {
+                work.succeeded();
                 let (written, lost) = self.backlog.lock().confirm(count);
                 self.written.send_replace(written);
                 if lost > 0 {

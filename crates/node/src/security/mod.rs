@@ -19,7 +19,9 @@ pub mod accounts;
 pub mod api_key;
 pub mod audit;
 mod backlog;
+mod binding;
 mod caller;
+mod claims;
 mod lockout;
 mod login;
 pub mod oidc;
@@ -34,6 +36,7 @@ pub use caller::{Caller, ChangeRecord, PermissionDenied};
 pub use login::{KeyCache, LoginError, PasswordProof};
 
 use crate::{
+    background::Work,
     calls::{
         CallError,
         router::{AdmissionError, CallRouter},
@@ -591,7 +594,7 @@ impl Security {
     }
 
     /// Keeps the accounts up to date and writes the audit log, until the task is aborted.
-    pub async fn run(self: Arc<Self>, cluster: Option<Arc<Cluster>>) {
+    pub async fn run(self: Arc<Self>, cluster: Option<Arc<Cluster>>, audit: Work) {
         if !self.is_auth_disabled() {
             self.audit.record_or_count(
                 Kind::Node,
@@ -609,7 +612,7 @@ impl Security {
                 self.refresh().await;
             }
         };
-        tokio::join!(follow, self.expire_api_keys(), self.audit.write_all(&self, cluster.as_deref()));
+        tokio::join!(follow, self.expire_api_keys(), self.audit.write_all(&self, cluster.as_deref(), &audit));
     }
 
     /// Records the shutdown and flushes the audit log.

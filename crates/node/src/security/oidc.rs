@@ -3,7 +3,10 @@
 //!
 //! The state of a login in progress is stored only in the browser's cookie, so any node can complete it.
 
+pub use super::claims::OidcUser;
+
 use super::{
+    claims,
     token::{self, ExpectedClaims, KeySet, TokenError},
     verifier::Hash,
 };
@@ -70,15 +73,10 @@ struct Discovery {
     issuer: String,
     authorization_endpoint: String,
     token_endpoint: String,
+    userinfo_endpoint: Option<String>,
     jwks_uri: String,
     #[serde(skip)]
     keys: KeySet,
-}
-
-/// A user identified by the OIDC provider.
-pub struct OidcUser {
-    pub name: String,
-    pub groups: Vec<String>,
 }
 
 /// The reason single sign-on failed.
@@ -95,6 +93,13 @@ pub enum SignOnError {
 /// for the PKCE challenge.
 fn derive_parameter(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Hash::Sha256.digest(format!("{purpose}{secret}").as_bytes()))
+}
+
+/// Returns a provider's error code (RFC 6749, section 5.2) for a message, unless it could be arbitrary text.
+pub fn error_code(code: Option<&str>) -> &str {
+    let is_code =
+        |code: &&str| code.len() <= 40 && code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'));
+    code.filter(is_code).unwrap_or("an unknown error")
 }
 
 fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
@@ -155,28 +160,61 @@ impl Provider {
 
         let discovery = self.discover().await?;
         let response = self.redeem(&discovery, secret, code).await.map_err(SignOnError::Provider)?;
-        let id_token = response["id_token"]
-            .as_str()
-            .ok_or_else(|| refused("the provider rejected the authorization code"))?;
+        let Some(id_token) = response["id_token"].as_str() else {
+            let error = error_code(response["error"].as_str());
+            let description = format!("{:.300}", response["error_description"].as_str().unwrap_or_default());
+            tracing::warn!(error, ?description, "the OpenID Connect provider rejected a login");
+            return Err(refused(&format!("the provider rejected the authorization code with {error}")));
+        };
 
-        let claims = self.verify(id_token).await?;
+        let claims = self.verify(id_token, &[&self.config.client_id]).await?;
         if claims["nonce"] != derive_parameter("nonce", secret) {
             return Err(refused("the token belongs to another login"));
         }
 
-        self.user_from_claims(&claims)
+        let user_info = self.user_info(&discovery, &claims, response["access_token"].as_str()).await?;
+        OidcUser::new(&self.config, &claims, user_info.as_ref())
+    }
+
+    /// Fetches the claims that an ID token lacks, which is usual in the code flow (OpenID Connect Core, 5.4).
+    async fn user_info(
+        &self,
+        discovery: &Discovery,
+        claims: &Json,
+        access_token: Option<&str>,
+    ) -> Result<Option<Json>, SignOnError> {
+        let has_name = claims::name(&self.config, claims).is_ok();
+        let is_complete = has_name && !claims[&self.config.groups_claim].is_null();
+        let source = discovery.userinfo_endpoint.as_ref().zip(access_token).filter(|_| !is_complete);
+        let Some((endpoint, token)) = source else { return Ok(None) };
+
+        let fetch = async {
+            let request = request("GET", endpoint)?.header("authorization", &format!("Bearer {token}"));
+            self.fetch_json(request, &[200]).await
+        };
+        match fetch.await {
+            Ok(user_info) => Ok(Some(user_info)),
+            // Groups only add roles, and many providers have none.
+            Err(error) if has_name => {
+                tracing::warn!("cannot read a user's groups from the OpenID Connect provider: {error:#}");
+                Ok(None)
+            }
+            Err(error) => Err(SignOnError::Provider(error)),
+        }
     }
 
     async fn redeem(&self, discovery: &Discovery, secret: &str, code: &str) -> Result<Json> {
         let client_id = self.config.client_id.as_str();
-        let body = form([
+        let redirect_uri = self.redirect_uri();
+        let grant = [
             ("grant_type", "authorization_code"),
             ("code", code),
-            ("redirect_uri", &self.redirect_uri()),
+            ("redirect_uri", &redirect_uri),
             ("code_verifier", secret),
-            ("client_id", client_id),
-        ]);
+        ];
 
+        // Some providers reject a client that identifies itself twice.
+        let body = form(grant.into_iter().chain(self.secret.is_none().then_some(("client_id", client_id))));
         let mut request = request("POST", &discovery.token_endpoint)?
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body);
@@ -188,18 +226,19 @@ impl Provider {
                 request.header("authorization", &format!("Basic {}", STANDARD.encode(escaped.join(":"))));
         }
 
-        // The provider responds with 400 if the code was already used (RFC 6749, section 5.2).
-        self.fetch_json(request, &[200, 400]).await
+        // Errors have these statuses (RFC 6749, section 5.2).
+        self.fetch_json(request, &[200, 400, 401]).await
     }
 
     /// Verifies a bearer token and returns its user.
     pub async fn bearer(self: &Arc<Self>, token: &str) -> Result<OidcUser, SignOnError> {
-        self.user_from_claims(&self.verify(token).await?)
+        let mut audiences = vec![self.config.client_id.as_str()];
+        audiences.extend(Some(self.config.audience.as_str()).filter(|audience| !audience.is_empty()));
+        OidcUser::new(&self.config, &self.verify(token, &audiences).await?, None)
     }
 
-    async fn verify(self: &Arc<Self>, token: &str) -> Result<Json, SignOnError> {
-        let OidcConfig { issuer, client_id, .. } = &self.config;
-        let expected = ExpectedClaims { issuer, audience: client_id };
+    async fn verify(self: &Arc<Self>, token: &str, audiences: &[&str]) -> Result<Json, SignOnError> {
+        let expected = ExpectedClaims { issuer: &self.config.issuer, audiences };
         let mut claims = token::verify(token, &self.discover().await?.keys, expected);
         if claims == Err(TokenError::Signature) {
             // The provider may have a new key.
@@ -207,30 +246,6 @@ impl Provider {
         }
 
         claims.map_err(|error| SignOnError::Refused(error.to_string()))
-    }
-
-    fn user_from_claims(&self, claims: &Json) -> Result<OidcUser, SignOnError> {
-        let OidcConfig { user_claim, groups_claim, .. } = &self.config;
-        // Some providers omit the claim, and some send it as a string.
-        let is_verified = claims.get("email_verified").is_none_or(|claim| *claim == true || *claim == "true");
-        if user_claim == "email" && !is_verified {
-            return Err(SignOnError::Refused("the provider has not verified the user's email".to_string()));
-        }
-
-        let invalid = |claim: &str, setting: &str| {
-            SignOnError::Refused(format!(
-                "{}; check security.oidc.{setting}",
-                TokenError::Claim(claim.into())
-            ))
-        };
-
-        let name = claims[user_claim].as_str().ok_or_else(|| invalid(user_claim, "user_claim"))?.to_string();
-        let groups = match &claims[groups_claim] {
-            Json::Null => Vec::new(),
-            Json::String(group) => vec![group.clone()],
-            groups => Vec::deserialize(groups).map_err(|_| invalid(groups_claim, "groups_claim"))?,
-        };
-        Ok(OidcUser { name, groups })
     }
 
     /// Returns the provider's metadata and keys. Falls back to the cache if a refresh fails or hangs.
@@ -346,32 +361,5 @@ mod tests {
 
         set_age(STALE_KEYS_AGE_MAX);
         assert!(provider.discover().await.is_err());
-    }
-
-    #[test]
-    fn groups_must_be_strings() {
-        let provider = provider("http://localhost".to_string());
-        let count = |claim: Json| {
-            provider
-                .user_from_claims(&json!({ "email": "a@b", "groups": claim }))
-                .ok()
-                .map(|user| user.groups.len())
-        };
-
-        assert_eq!([Json::Null, json!("a"), json!(["a", "b"])].map(count), [0, 1, 2].map(Some));
-        assert_eq!([json!(7), json!(["a", 7]), json!({ "a": true })].map(count), [None; 3]);
-    }
-
-    #[test]
-    fn email_verified_must_be_true_if_present() {
-        let provider = provider("http://localhost".to_string());
-        let accepts = |claim: Json| {
-            provider.user_from_claims(&json!({ "email": "a@b", "email_verified": claim })).is_ok()
-        };
-        assert_eq!([json!(true), json!("true")].map(accepts), [true; 2]);
-        assert_eq!(
-            [json!(false), json!("false"), json!("False"), json!(0), Json::Null].map(accepts),
-            [false; 5]
-        );
     }
 }

@@ -69,7 +69,8 @@ impl Key {
 #[derive(Clone, Copy)]
 pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
-    pub audience: &'a str,
+    /// The token must have one of these.
+    pub audiences: &'a [&'a str],
 }
 
 /// The reason a token was rejected. The messages never include token contents.
@@ -85,7 +86,7 @@ pub enum TokenError {
     Claim(String),
     #[error("the token's issuer does not match security.oidc.issuer")]
     Issuer,
-    #[error("the token's audience does not match security.oidc.client_id")]
+    #[error("the token's audience does not match security.oidc.client_id or security.oidc.audience")]
     Audience,
     #[error("the token has expired, or is not valid yet")]
     Time,
@@ -119,7 +120,7 @@ pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Resul
     let mut validation = Validation { leeway: LEEWAY_S, validate_nbf: true, ..Validation::new(header.alg) };
     validation.set_required_spec_claims(&["iss", "aud", "exp"]);
     validation.set_issuer(&[expected.issuer]);
-    validation.set_audience(&[expected.audience]);
+    validation.set_audience(expected.audiences);
 
     // Without a key ID, several keys may qualify. Only a wrong signature is a reason to try the next.
     keys.keys
@@ -216,7 +217,7 @@ mod tests {
         let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(pair.sign(signed.as_bytes())));
         let keys = serde_json::from_str(&keys.to_string()).unwrap();
 
-        verify(&token, &keys, ExpectedClaims { issuer: "i", audience: "a" }).map(drop)
+        verify(&token, &keys, ExpectedClaims { issuer: "i", audiences: &["a"] }).map(drop)
     }
 
     #[test]

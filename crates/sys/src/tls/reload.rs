@@ -37,20 +37,20 @@ impl<T: Clone> Reloadable<T> {
         self.current.lock().clone()
     }
 
-    /// Reloads the value if any file has changed. Keeps the current value if loading fails, for example when
-    /// a certificate has been replaced but its key has not.
-    pub fn reload(&self) {
+    /// Reloads the value if any file has changed since it was loaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if, for example, a certificate has been replaced but its key has not. The current value is kept.
+    pub fn reload(&self) -> Result<(), TlsError> {
         let now = stamps(&self.files);
-        if std::mem::replace(&mut *self.stamps.lock(), now.clone()) == now {
-            return;
+        if *self.stamps.lock() == now {
+            return Ok(());
         }
 
-        match (self.load)() {
-            Ok(reloaded) => {
-                *self.current.lock() = reloaded;
-                tracing::info!("reloaded {}", self.files[0].display());
-            }
-            Err(error) => tracing::warn!("cannot reload the certificate, keeping the current one: {error}"),
-        }
+        *self.current.lock() = (self.load)()?;
+        *self.stamps.lock() = now;
+        tracing::info!("reloaded {}", self.files[0].display());
+        Ok(())
     }
 }
