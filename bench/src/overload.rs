@@ -48,7 +48,7 @@ const SCHEMA: &str = "
 pub(crate) fn run(seconds: f64, options: &Options, samples: &mut Samples) -> Result<()> {
     let node = Tollgate::start(options, "sync", Purpose::Speed)?;
     machine::settle()?;
-    let capacity = calibrate(&node)?;
+    let capacity = calibrate(&node, samples)?;
     samples.record_values(&[("peak decisions per second", capacity)]);
 
     // The first phase must use every connection, because the node closes those that never send a request.
@@ -82,7 +82,7 @@ pub(crate) fn run(seconds: f64, options: &Options, samples: &mut Samples) -> Res
 }
 
 /// Deploys ever slower rules until the node's capacity is low enough. Returns its decisions per second.
-fn calibrate(node: &Tollgate) -> Result<f64> {
+fn calibrate(node: &Tollgate, samples: &mut Samples) -> Result<f64> {
     let saturate = |seconds, max_calls| -> Result<f64> {
         let mut clients = Clients::connect(node, PEAK_CONNECTIONS, None)?;
         let phase = clients.send(&Calls { per_second: None, seconds, max_calls })?;
@@ -93,6 +93,7 @@ fn calibrate(node: &Tollgate) -> Result<f64> {
     deploy(node, 1)?;
     let without_rule = saturate(60.0, u64::from(CARDS * WINDOWS[WINDOWS.len() - 1]))?;
     let capacity_max = CAPACITY_MAX.min(without_rule / RULE_FACTOR);
+    saturate_connections(node, samples)?;
 
     for window in WINDOWS {
         deploy(node, window)?;
@@ -102,6 +103,26 @@ fn calibrate(node: &Tollgate) -> Result<f64> {
     }
 
     bail!("the node is too fast to overload; pass --executors 1")
+}
+
+/// Measures a rule so cheap that reading the requests is the bottleneck. Nothing is rejected then, and each
+/// connection waits for its turn.
+fn saturate_connections(node: &Tollgate, samples: &mut Samples) -> Result<()> {
+    for count in [PEAK_CONNECTIONS, CONNECTIONS_MAX] {
+        let mut clients = Clients::connect(node, count, None)?;
+        let calls = Calls { per_second: None, seconds: PHASE_SECONDS, max_calls: u64::MAX };
+        let phase = clients.send(&calls)?;
+
+        let column = format!("{count} connections");
+        let decisions = phase.latencies(Answer::Decision).latency_ns.len() as f64;
+        for (row, value) in
+            [("decisions per second", decisions / phase.seconds), ("slowest reply, ms", phase.slowest_ms)]
+        {
+            samples.record("With a cheap rule and no idle connection", row, &[(&column, value)]);
+        }
+    }
+
+    Ok(())
 }
 
 fn deploy(node: &Tollgate, window: u32) -> Result<()> {
@@ -156,6 +177,7 @@ struct Phase {
     payments: Vec<Payment>,
     /// The time until the last reply.
     seconds: f64,
+    slowest_ms: f64,
 }
 
 impl Phase {
@@ -222,6 +244,7 @@ impl Clients {
         })?;
 
         ensure!(unexpected.is_none(), "unexpected response: {}", unexpected.unwrap_or_default());
-        Ok(Phase { payments, seconds: result.elapsed_ns as f64 / 1e9 })
+        let seconds = result.elapsed_ns as f64 / 1e9;
+        Ok(Phase { payments, seconds, slowest_ms: result.tally.max_latency_ms() })
     }
 }
