@@ -94,6 +94,7 @@ fn server_with_visits(settings: &Settings) -> (Server, Value) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn backfill_waits_for_disk_space_and_is_dropped_if_writes_are_rejected() {
     let sections = "[snapshot]\ninline_bytes = 0\n[limits]\ndisk_free_bytes = '1GiB'";
     let (server, deployment) = server_with_visits(&Settings { sections, ..faults::settings() });

@@ -49,6 +49,7 @@ fn fill(server: &Server) -> u32 {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn out_of_memory_node_serves_retries_and_recovers() {
     for remedy in [
         "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",

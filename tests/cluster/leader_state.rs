@@ -23,6 +23,7 @@ use tollgate_protocol::kafka::messages::{
 use tollgate_schema::value::Value;
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn schemas_and_rules_survive_leader_changes_and_restore() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[1]);
@@ -97,6 +98,7 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn pending_pack_files_do_not_replace_later_deployment() {
     let mut cluster = Cluster::prepare(3, &Settings { packs: vec!["limit".into()], ..Settings::default() });
     let pack_directory = |node: &Server| node.data_directory().with_file_name("limit");

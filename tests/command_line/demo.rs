@@ -45,6 +45,7 @@ fn second_run_recovers_data_directory() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn simulators_keep_running_after_authentication_is_enabled() {
     for (kind, failures) in
         [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50 --history-days 1", "failed")]
@@ -84,6 +85,7 @@ fn simulators_keep_running_after_authentication_is_enabled() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn signal_stops_demo_with_summary() {
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let directory = tempfile::tempdir().unwrap();

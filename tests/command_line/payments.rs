@@ -37,6 +37,7 @@ fn check(line: &Value) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn second_run_reuses_data_directory() {
     let directory = tempfile::tempdir().unwrap();
     // On a busy machine, a timed run can end before the simulator has sent a payment.
@@ -90,6 +91,7 @@ fn change_a_rule(directory: &Path, server: SocketAddr) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn rules_can_be_deployed_under_load() {
     let directory = tempfile::tempdir().unwrap();
     let mut process = command(directory.path(), &ARGUMENTS);

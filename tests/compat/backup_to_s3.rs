@@ -149,6 +149,7 @@ fn run_failing(command: &mut Command) -> String {
 
 /// The scenarios share one S3 server because it takes seconds to start.
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn s3_backups_are_restorable_after_faults() {
     let service = Service::start("object_store.py");
     let store = Store { service, directory: tempfile::tempdir().unwrap() };

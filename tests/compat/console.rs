@@ -19,6 +19,7 @@ fn application_shell() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn overview_page() {
     browse("overview.js");
 }
@@ -34,11 +35,13 @@ fn decision_pages() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn streams_sql_and_cluster_pages() {
     browse("operations.js");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn login_and_admin_pages() {
     browse("users.js");
 }
@@ -49,21 +52,25 @@ fn rules_page() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn cases_page() {
     browse("cases.js");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn release_page() {
     browse("release.js");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn setup_page() {
     browse("setup.js");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn entity_and_search_pages() {
     browse("entities.js");
 }

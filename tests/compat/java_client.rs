@@ -28,6 +28,7 @@ fn version_16() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn version_11() {
     run_all(tools::JAVA_CLIENT_VERSIONS[1]);
 }

@@ -163,6 +163,7 @@ fn aiokafka() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn faust_streaming() {
     check(&python("faust-streaming"), "compressions,group,table", &[]);
 }

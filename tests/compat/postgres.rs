@@ -101,6 +101,7 @@ fn corpus_matches_postgresql() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn generated_statements_match_postgresql() {
     compare_with_postgresql(["--generate", "6000"]);
 }

@@ -57,6 +57,7 @@ fn newest_snapshots(server: &Server) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn many_schema_changes_trigger_a_snapshot_across_restarts() {
     let status = |server: &Server| http::get(server.http, "/api/v1/status").unwrap().json();
     let create_roles = |server: &Server, numbers: Range<u32>| {

@@ -142,6 +142,7 @@ fn large_requests_share_memory_limit() {
 
 /// Clients that reserve memory and then stall do not block small requests, and are disconnected.
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn stalled_large_requests_time_out() {
     under_attack_with(MEMORY_LIMIT, |server| {
         let claim = (32_i32 << 20).to_be_bytes();

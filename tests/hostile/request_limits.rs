@@ -77,6 +77,7 @@ fn a_write_that_blocks_calls_is_rolled_back() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn bulk_loads_and_new_constraints_are_checked_without_holding_partitions() {
     under_attack_with("[limits]\nsql_blocking_ms = 200", |server| {
         let mut client = connect_with_schema(server);

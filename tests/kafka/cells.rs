@@ -69,11 +69,13 @@ fn assert_contains(text: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn four_cells_decide_like_one_server_across_a_split() {
     check_split(false);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn split_divides_the_rows_on_disk() {
     check_split(true);
 }

@@ -198,6 +198,7 @@ fn texts(rows: &[Row], columns: &[&str]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn training_sets_of_lake_and_server_are_equal_after_failovers_and_restores() {
     let shop = Shop::new(false);
     let settings = shop.settings("packs = ['shop']");

@@ -81,6 +81,7 @@ fn new_pack_learns_rules_that_hold_on_later_events() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn server_and_file_suggest_the_same_rules_for_missed_fraud() {
     // A day is too little to learn from, so the pack only flags outliers.
     let workspace = Workspace::new();

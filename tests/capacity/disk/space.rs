@@ -63,6 +63,7 @@ fn shorter_ttl_frees_space() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn dropping_a_table_frees_space() {
     for fault in [Fault::None, Fault::LowDiskSpace] {
         check(fault, "DROP TABLE notes");

@@ -26,6 +26,7 @@ fn wait_until_exported(cells: &Cells) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn split_neither_loses_nor_repeats_exported_rows() {
     let mut broker = KafkaBroker::start();
     let directory = tempfile::tempdir().unwrap();

@@ -2,7 +2,8 @@
 //! thread busy for long where it cannot be interrupted.
 //!
 //! The functions and messages are taken from the product, and compared with `entries.txt`. If you add one,
-//! make sure that the inputs include its worst case, and then update the file with `UPDATE_EXPECT=1`.
+//! make sure that the inputs include its worst case, and then update the file with
+//! `UPDATE_EXPECT=1 cargo xtask nightly every_function`.
 
 mod functions;
 mod messages;
@@ -32,6 +33,7 @@ fn literals(source: &'static str, start: &str, end: &str) -> impl Iterator<Item 
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn every_function_and_message_can_be_interrupted() {
     let mut costs = Costs::default();
     functions::measure(&mut costs);

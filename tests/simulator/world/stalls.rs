@@ -116,6 +116,7 @@ fn stalled_leader_component_triggers_failover() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn elections_finish_when_syncs_take_longer_than_the_election_timeout() {
     for seed in 0..12 {
         println!("seed {seed}");
