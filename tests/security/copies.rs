@@ -215,11 +215,24 @@ fn erasure_reports_dead_letters_that_may_be_another_customers() {
     produce(json!({ "email": ANN }));
     let before = records(&server, "incoming.errors");
     let text = printed(&erase_ann(&server), false);
-    assert!(text.contains("topic incoming.errors, which has the key or a personal value"), "{text}");
+    assert!(text.contains("topic incoming.errors at offset 1 of partition 0, which has"), "{text}");
     assert!(before[0].1.contains(BOB) && records(&server, "incoming.errors") == before, "{before:?}");
 
     command(&server, &["rules", "erase", "shop", "mailbox", ANN], "");
     assert_eq!(records(&server, "incoming.errors"), [before[0].clone(), (1, String::new())]);
+}
+
+#[test]
+fn erasure_blanks_dead_letters_with_any_spelling_of_a_normalized_key() {
+    let policy = POLICY.replace("id = 'id' }", "id = 'id', inputs.email = 'email_normal(email)' }");
+    let server = shop(SCHEMA, &policy);
+    let spelled = "Ann@Forgotten.Example";
+    let invalid = [json!({ "email": spelled }).to_string(), format!("1,{spelled},2"), format!("1,{BOB},2")];
+    kafka(&server, "admin").produce("incoming", 0, batch(&invalid, Compression::None, None).into());
+
+    command(&server, &["rules", "erase", "shop", "mailbox", ANN], "");
+    let values = Vec::from_iter(records(&server, "incoming.errors").into_iter().map(|(_, value)| value));
+    assert_eq!(values, ["", "", &invalid[2]]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod decisions;
 mod entries;
 mod lake;
 mod ownership;
+mod records;
 mod scope;
 mod strays;
 mod streams;
@@ -15,8 +16,8 @@ mod text;
 mod views;
 
 pub use lake::ErasedKey;
+pub use records::{RecordFilter, Relation};
 pub use streams::BlankedRow;
-pub use text::RecordFilter;
 
 use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
@@ -229,7 +230,9 @@ pub fn run(
         }
     }
 
-    matches.records = RecordFilter { keys, fields, texts: texts.clone() };
+    let normalizers = own.paths.iter().map(|(_, path)| path.normalizer.clone()).collect();
+    let texts = texts.iter().map(|text| text.to_lowercase()).collect();
+    matches.records = RecordFilter { keys, normalizers, fields, texts };
     Ok(matches)
 }
 

@@ -1,7 +1,5 @@
-//! Finds the subject's key in free text and in records that have no schema.
+//! Finds the subject's key in free text.
 
-use serde_json::{Map, Value as Json};
-use std::{borrow::Cow, collections::BTreeSet};
 use tollgate_schema::mask::STARS;
 
 /// The minimum key length for free-text search. Shorter keys would match by coincidence.
@@ -55,66 +53,6 @@ pub(super) fn without_key(text: &str, key: &str) -> String {
     redacted + &text[copied..]
 }
 
-/// The test for whether a Kafka record is about the subject.
-#[derive(Default)]
-pub struct RecordFilter {
-    /// The spellings of the key.
-    pub(super) keys: BTreeSet<String>,
-    /// The names of the columns that hold the key.
-    pub(super) fields: Vec<String>,
-    /// The personal strings of the subject's events. Other customers can have them too.
-    pub(super) texts: BTreeSet<String>,
-}
-
-impl RecordFilter {
-    /// Returns whether the key, the value or a header of a record has the subject's key.
-    pub fn matches(&self, bytes: &[u8]) -> bool {
-        let content = Content::new(bytes);
-        let is_in_field = |key: &str| {
-            let is_key =
-                |value: &Json| value == key || value.as_number().is_some_and(|id| id.to_string() == key);
-            self.key_fields(bytes).iter().any(is_key)
-        };
-
-        self.keys.iter().any(|key| content.has(key) || content.text.contains(key) && is_in_field(key))
-    }
-
-    /// Returns whether the value of a record has one of the subject's strings, and names no other entity. The
-    /// record must not [match](RecordFilter::matches).
-    pub fn is_stray(&self, bytes: &[u8]) -> bool {
-        let content = Content::new(bytes);
-        let is_missing =
-            |value: &Json| value.is_null() || value.as_str().is_some_and(|key| key.trim().is_empty());
-        self.texts.iter().any(|text| content.has(text)) && self.key_fields(bytes).iter().all(is_missing)
-    }
-
-    /// Returns the values of the top-level JSON fields that are named like a key column.
-    fn key_fields(&self, bytes: &[u8]) -> Vec<Json> {
-        let object: Map<String, Json> = serde_json::from_slice(bytes).unwrap_or_default();
-        let is_key_field = |name: &str| self.fields.iter().any(|field| field.eq_ignore_ascii_case(name));
-        object.into_iter().filter(|(name, _)| is_key_field(name)).map(|(_, value)| value).collect()
-    }
-}
-
-/// A part of a record, in an unknown format.
-struct Content<'a> {
-    text: Cow<'a, str>,
-    is_binary: bool,
-}
-
-impl<'a> Content<'a> {
-    fn new(bytes: &'a [u8]) -> Content<'a> {
-        let is_binary = str::from_utf8(bytes).is_err() || bytes.iter().any(|byte| *byte < b'\t');
-        Content { text: String::from_utf8_lossy(bytes), is_binary }
-    }
-
-    /// Returns whether `value` occurs, and is distinctive enough for that to mean something.
-    fn has(&self, value: &str) -> bool {
-        // In Avro and Protobuf, the bytes around a string can look like letters.
-        self.text.contains(value) && is_distinctive(value) && (self.is_binary || has_key(&self.text, value))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,37 +64,5 @@ mod tests {
             without_key(text, "ann@a.example"),
             "****, jo.ann@a.example, ann@a.example.org and (****)."
         );
-    }
-
-    #[test]
-    fn short_key_matches_only_in_its_own_field() {
-        let keys = BTreeSet::from(["7".to_string(), "ann@a.example".to_string()]);
-        let filter = RecordFilter { keys, fields: vec!["account".to_string()], texts: BTreeSet::new() };
-        for (record, is_match) in [
-            (r#"{"ACCOUNT": 7}"#, true),
-            (r#"{"account": "7"}"#, true),
-            (r#"{"account": 8, "cents": 7}"#, false),
-            ("1,ann@a.example,2", true),
-            ("1,joann@a.example,2", false),
-            ("\0\0\0\0\x01Bann@a.exampleZ", true),
-        ] {
-            assert_eq!(filter.matches(record.as_bytes()), is_match, "{record}");
-        }
-    }
-
-    #[test]
-    fn personal_string_is_a_stray_unless_the_record_names_another_entity() {
-        let texts = BTreeSet::from(["bob@a.example".to_string()]);
-        let filter = RecordFilter { keys: BTreeSet::new(), fields: vec!["shop".to_string()], texts };
-        for (record, is_stray) in [
-            (r#"{"email": "bob@a.example"}"#, true),
-            (r#"{"email": "bob@a.example", "shop": " "}"#, true),
-            (r#"{"email": "bob@a.example", "shop": 8}"#, false),
-            ("1,bob@a.example,2", true),
-            ("1,jimbob@a.example,2", false),
-        ] {
-            assert_eq!(filter.is_stray(record.as_bytes()), is_stray, "{record}");
-            assert!(!filter.matches(record.as_bytes()), "{record}");
-        }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use tollgate_analysis::{
     Progress,
-    erasure::{ErasureMatches, RecordFilter},
+    erasure::{ErasureMatches, RecordFilter, Relation},
 };
 use tollgate_formats::topic_identity::{dead_letters_of, declared_id, export_errors_of, number_of};
 use tollgate_procedures::builtin::{
@@ -15,6 +15,9 @@ use tollgate_procedures::builtin::{
 };
 use tollgate_protocol::kafka::records::{BatchWriter, Batches, Compression, NewRecord, Record};
 use tollgate_schema::catalog::Catalog;
+
+/// The number of places with strays beyond which further records are not named.
+const STRAYS_MAX: usize = 20;
 
 impl Job {
     /// Blanks the matching records of all dead-letter topics, and adds the results to `matches`.
@@ -28,9 +31,15 @@ impl Job {
                 self.step()?;
                 let stored = TollgateBatchesRef::from(row.row());
                 let Some(name) = topics.get(&stored.topic()) else { continue };
-                let Findings { replacement, has_stray } = search(stored.batch(), &matches.records)?;
-                if has_stray {
-                    matches.strays.insert(format!("topic {name}"));
+                let Findings { replacement, strays } = search(stored.batch(), &matches.records)?;
+                for distance in strays {
+                    let part = stored.part();
+                    let offset = stored.next_offset() - distance;
+                    matches.strays.insert(if matches.strays.len() < STRAYS_MAX {
+                        format!("topic {name} at offset {offset} of partition {part}")
+                    } else {
+                        format!("topic {name}, in a further record")
+                    });
                 }
 
                 let Some((batch, records)) = replacement else { continue };
@@ -67,8 +76,8 @@ impl Job {
 struct Findings {
     /// A batch in which the matching records are empty, and their number. `None` if none match.
     replacement: Option<(Bytes, u64)>,
-    /// See [`RecordFilter::is_stray`].
-    has_stray: bool,
+    /// The distance of each [stray](Relation::Stray) from the offset that follows the batch.
+    strays: Vec<i64>,
 }
 
 fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
@@ -77,22 +86,26 @@ fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
     };
     let mut writer = BatchWriter::new();
     let mut count = 0;
-    let mut has_stray = false;
+    let mut strays = Vec::new();
 
     // Dead letters are not compacted, so rewriting them in order keeps their offsets.
     for record in batch.records(BATCH_BYTES_MAX)? {
-        let Record { timestamp_delta_ms, key, value, headers, .. } = record?;
+        let Record { offset_delta, timestamp_delta_ms, key, value, headers, .. } = record?;
         let timestamp_ms = batch.head.time_ms(timestamp_delta_ms);
 
         let header_values = headers.iter().map(|header| &header.value);
-        if [&key, &value].into_iter().chain(header_values).flatten().any(|part| filter.matches(part)) {
+        let other_parts = header_values.chain([&key]).flatten().map(|part| &part[..]);
+        let relation = filter.relation(value.as_deref().unwrap_or_default(), other_parts);
+        if relation == Relation::Own {
             let headers = &[("tollgate.erased", Some(&b"true"[..]))];
             writer.push(&NewRecord { timestamp_ms, key: None, value: None, headers });
             count += 1;
             continue;
         }
 
-        has_stray |= value.as_ref().is_some_and(|value| filter.is_stray(value));
+        if relation == Relation::Stray {
+            strays.push(i64::from(batch.head.last_offset_delta - offset_delta) + 1);
+        }
 
         let names = Vec::from_iter(headers.iter().map(|header| String::from_utf8_lossy(&header.key)));
         let headers = names.iter().zip(&headers).map(|(name, header)| (&**name, header.value.as_deref()));
@@ -102,5 +115,5 @@ fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
 
     let replacement =
         if count == 0 { None } else { Some((writer.finish(Compression::None, None)?.into(), count)) };
-    Ok(Findings { replacement, has_stray })
+    Ok(Findings { replacement, strays })
 }
