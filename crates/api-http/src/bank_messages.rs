@@ -42,10 +42,10 @@ pub(crate) async fn decide(
         .prepared_events(policy, context.router.token_key(), None, clock::wall_us())
         .map_err(AdmissionError::from)?;
 
-    let mut rows = Vec::new();
+    let mut fallbacks = Vec::new();
     for event in &events {
         let fallback = decide::fallback_response(policy, event, clock::wall_us(), PAST_DEADLINE);
-        rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
+        fallbacks.push(fallback.map_err(AdmissionError::from)?);
     }
 
     let procedure = context.router.admit_id(procedure)?;
@@ -59,13 +59,17 @@ pub(crate) async fn decide(
     }
 
     let mut status = StatusCode::OK;
-    for (pending, row) in calls.into_iter().zip(&mut rows) {
+    let mut rows = Vec::new();
+    for (pending, fallback) in calls.into_iter().zip(fallbacks) {
         match call::reply_by(pending, deadline).await? {
             Some(reply) => match policies::decode_reply(context, uri, policy.clone(), &reply)? {
-                (ReplyShape::Current(policy), values) => *row = (policy, values),
+                (ReplyShape::Current(policy), values) => rows.push((policy, values)),
                 (ReplyShape::Historical(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
             },
-            None => status = StatusCode::ACCEPTED,
+            None => {
+                rows.push((policy.clone(), fallback.ok_or_else(policies::no_fallback)?));
+                status = StatusCode::ACCEPTED;
+            }
         }
     }
 

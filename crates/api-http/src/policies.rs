@@ -130,6 +130,7 @@ pub(crate) async fn decide(
             return response.await.map_err(|error| with_field_name(&policy, error));
         }
 
+        let has_key = identity.is_some();
         let mut warning = None;
         let error = match evaluate(context, &policy, procedure, body, identity, deadline, &mut warning).await
         {
@@ -141,7 +142,7 @@ pub(crate) async fn decide(
             Ok(None) => {
                 return fallback(context, &policy, body, started)
                     .map(|response| PolicyResponse { warning, ..response })
-                    .map_err(|error| with_field_name(&policy, error));
+                    .map_err(|error| if has_key { no_fallback() } else { with_field_name(&policy, error) });
             }
             Err(error) => with_field_name(&policy, error),
         };
@@ -289,8 +290,15 @@ fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], started: Instan
         PAST_DEADLINE,
     );
 
-    let json = row_json(policy, &row.map_err(AdmissionError::Parameter)?, started);
-    Ok(PolicyResponse::json(StatusCode::ACCEPTED, json))
+    let row = row.map_err(AdmissionError::Parameter)?.ok_or_else(no_fallback)?;
+    Ok(PolicyResponse::json(StatusCode::ACCEPTED, row_json(policy, &row, started)))
+}
+
+/// Returns the error for a missed deadline of an event that is valid only if it is a retry.
+pub(crate) fn no_fallback() -> ApiError {
+    let message =
+        "the deadline passed before the node could check whether this event is a retry; send it again";
+    ApiError::unavailable("busy", message)
 }
 
 /// The source of the field names for a reply's values.

@@ -2,7 +2,7 @@
 //! accepting connections that other nodes forward.
 
 use super::components::{Core, Services};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc::Receiver;
 use tollgate_api_volt::{SystemState, serve_peer_statistics};
@@ -57,7 +57,8 @@ pub(super) async fn renew_certificates(core: Arc<Core>, tls: Option<Arc<ServerTl
         let renew = move || {
             let clients = tls.map_or(Ok(()), |tls| tls.reload());
             let peers = cluster.map_or(Ok(()), |cluster| cluster.reload_certificates());
-            clients.and(peers).context("cannot reload the certificate, keeping the current one")
+            let explain = |error| format!("cannot reload the certificate, keeping the current one: {error}");
+            clients.and(peers).map_err(explain)
         };
 
         // The supervisor reports a failure, and the next round retries.

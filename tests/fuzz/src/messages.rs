@@ -37,7 +37,7 @@ fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut rows = Vec::new();
 
     for event in &message.events {
-        rows.push(decide::fallback_response(
+        rows.extend(decide::fallback_response(
             policy,
             &prepare::parameters(&policy.event, &policy.trigger, Some(&key), event)?,
             0,

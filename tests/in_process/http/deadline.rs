@@ -33,3 +33,44 @@ fn missed_deadline_returns_fallback_and_still_records_event() {
     assert_eq!((again.status, &again.json()["risk_score"]), (200, &json!(12)));
     assert_eq!(again.json()["request_id"], late["request_id"]);
 }
+
+#[test]
+fn event_that_is_valid_only_as_a_retry_gets_neither_a_fallback_nor_a_final_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let post = |path: &str, headers: &[(&str, &str)], body: serde_json::Value| {
+        server.connect().send("POST", path, headers, body.to_string().as_bytes()).status
+    };
+
+    let schema = "CREATE TABLE pays (card INTEGER NOT NULL, id INTEGER NOT NULL, at TIMESTAMP NOT NULL,
+            currency VARCHAR(3) NOT NULL, rate BIGINT NOT NULL);
+        PARTITION TABLE pays ON COLUMN card;
+        CREATE INDEX pays_of_card ON pays (card, at);";
+    let rules = r#"policy = 'pays'
+        http.path = '/pay'
+        entities.holder = 'card'
+        otherwise.action = 'APPROVE'
+        rule = [{ name = 'limit', when = 'rate > 9', action = 'REJECT' }]
+        [event]
+        table = 'pays'
+        time = 'at'
+        id = 'id'
+        inputs = { rate = 'int(lookup("rates.csv", currency, "rate"))' }"#;
+    let files = json!({ "schema.sql": schema, "pays.toml": rules, "rates.csv": "currency,rate\nEUR,1\n" });
+    assert_eq!(post("/api/v1/packs/cards", &[], json!({ "files": files })), 200);
+
+    let unlisted = json!({ "card": 1, "id": 1, "currency": "CHF" });
+    let paused = server.node().executors().pause();
+    let statuses = [
+        post("/pay", &[("Deadline-Ms", "5")], unlisted.clone()),
+        post(
+            "/pay",
+            &[("Deadline-Ms", "5"), ("Idempotency-Key", "k")],
+            json!({ "card": 1, "id": 2, "currency": "" }),
+        ),
+    ];
+    drop(paused);
+
+    assert_eq!(statuses, [503, 503]);
+    assert_eq!(post("/pay", &[("Deadline-Ms", "60000")], unlisted), 422);
+}

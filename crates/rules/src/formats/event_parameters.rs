@@ -24,14 +24,6 @@ pub struct Event {
     pub refusal: Option<Box<ParameterError>>,
 }
 
-impl Event {
-    /// Fails unless all inputs were computed.
-    #[inline]
-    pub(crate) fn require_inputs(&mut self) -> Result<(), ParameterError> {
-        self.refusal.take().map_or(Ok(()), |error| Err(*error))
-    }
-}
-
 /// Reads the next parameter on the fast path, and returns whether that succeeded. The value must be non-NULL
 /// and already have the column's type. Strings reuse the allocation in `value`.
 #[inline(always)]
@@ -83,7 +75,9 @@ pub(crate) fn accept_new(
     queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
-    event.require_inputs()?;
+    if let Some(refusal) = event.refusal.take() {
+        return Err(*refusal);
+    }
 
     let time = event_table.time;
     let at_us = match queued_us {

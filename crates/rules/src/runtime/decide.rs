@@ -101,15 +101,18 @@ pub(super) fn procedure_code(
 
 /// Returns the response row for a caller whose deadline has passed, without evaluating or storing anything.
 /// The decision ID is NULL unless the event has its own ID. Fails if the parameters are not a valid event.
+///
+/// Returns `None` if the event is valid only as a retry, which only its transaction can tell.
 pub fn fallback_response(
     policy: &Policy,
     parameters: &[u8],
     now_us: i64,
     reason: &str,
-) -> Result<Vec<Value>, ParameterError> {
-    let mut event =
-        event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())?;
-    event.require_inputs()?;
+) -> Result<Option<Vec<Value>>, ParameterError> {
+    let event = event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())?;
+    if event.refusal.is_some() {
+        return Ok(None);
+    }
 
     let id = event.id;
     let decision = new_decision(
@@ -121,7 +124,7 @@ pub fn fallback_response(
         now_us,
     );
 
-    Ok(response_row(&policy.outputs, id, decision))
+    Ok(Some(response_row(&policy.outputs, id, decision)))
 }
 
 /// Returns the response fields of a decision that is not being stored, and so may have no ID.
