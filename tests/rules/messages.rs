@@ -133,6 +133,59 @@ fn transfers_are_evaluated_in_order_and_once() {
 }
 
 #[test]
+fn resent_message_gets_its_decisions_after_a_currency_is_removed() {
+    let schema =
+        "CREATE TABLE sent (iban VARCHAR(40) NOT NULL, id VARCHAR(99) NOT NULL, at TIMESTAMP NOT NULL,
+            amount DECIMAL NOT NULL, currency VARCHAR(3) NOT NULL, euros DECIMAL NOT NULL, action VARCHAR(8));
+        PARTITION TABLE sent ON COLUMN iban;
+        CREATE INDEX sent_in_order ON sent (iban, at);";
+    let policy = r#"policy = 'send'
+        entities.debtor = 'iban'
+        otherwise.action = 'ACCEPT'
+        kafka = { topic = 'orders', format = 'iso20022' }
+
+        [event]
+        table = 'sent'
+        time = 'at'
+        id = 'id'
+        inputs.euros = 'amount * lookup("rates.csv", currency, "euros")'
+
+        [http]
+        path = '/send'
+        format = 'iso20022'
+        body = { iban = 'DbtrAcct.Id.IBAN', id = 'id', amount = 'amount', currency = 'currency' }"#;
+
+    let server = start(&[]);
+    let deploy_rates = |rates: &str| {
+        deploy_ok(
+            &server,
+            "orders",
+            &[("schema.sql", schema), ("send.toml", policy), ("rates.csv", rates)],
+            None,
+        )
+    };
+    let send = |xml: &str, status| post(&server, "/send", "application/xml", xml, status).body;
+    let stored = || server.volt_sql("SELECT COUNT(*) FROM sent").and_then(|count| count.as_integer());
+    let message = fixture("pain.001.001.03.xml").replace(r#""EUR">4000"#, r#""USD">4000"#);
+
+    deploy_rates("currency,euros\nEUR,1.0\nUSD,0.9\n");
+    assert_eq!(send(&message, 200).matches("<TxSts>ACCP").count(), 2);
+
+    deploy_rates("currency,euros\nEUR,1.0\n");
+    assert_eq!(send(&message, 200).matches("<TxSts>ACCP").count(), 2);
+
+    let other = message.replace("71614526616a", "other");
+    let refusal = send(&other, 422);
+    assert!(refusal.contains("in transaction 2"), "{refusal}");
+    assert_eq!(stored(), Some(2), "the valid transaction of a refused message is not decided");
+
+    // No caller waits for a record, so each of its transactions stands alone.
+    produce(&server, "orders", &[message, other]);
+    assert_eq!(stored(), Some(3));
+    assert_eq!(read(&server, "orders.errors", 1).len(), 1);
+}
+
+#[test]
 fn json_and_csv_are_tokenized_and_require_the_key() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE uses ON COLUMN pan;

@@ -10,9 +10,10 @@ use crate::{
 };
 use axum::http::{StatusCode, Uri};
 use std::{sync::Arc, time::Instant};
-use tollgate_node::calls::{admission::WhenBusy, router::AdmissionError, single::SingleCall};
+use tollgate_engine::failure::FailureKind;
+use tollgate_node::calls::{CallError, admission::WhenBusy, router::AdmissionError, single::SingleCall};
 use tollgate_registry::registry::ProcedureId;
-use tollgate_rules::{Policy, runtime::decide};
+use tollgate_rules::{Policy, formats, runtime::decide};
 use tollgate_sys::clock;
 
 /// Approximate memory of a pending call and its reply.
@@ -39,8 +40,11 @@ pub(crate) async fn decide(
     )?;
 
     let events = message
-        .prepared_events(policy, context.router.token_key(), None, clock::wall_us())
+        .prepared_events(policy, context.router.token_key(), clock::wall_us())
         .map_err(AdmissionError::from)?;
+    if events.len() > 1 {
+        check_retries(context, policy, &events, deadline).await?;
+    }
 
     let mut fallbacks = Vec::new();
     for event in &events {
@@ -85,4 +89,35 @@ pub(crate) async fn decide(
         is_replayed: false,
         warning: None,
     })
+}
+
+/// Rejects a message in which a new event is valid only as a retry, before any of its events takes effect. A
+/// dry run tells whether an event is new.
+async fn check_retries(
+    context: &HttpContext,
+    policy: &Policy,
+    events: &[Vec<u8>],
+    deadline: Option<Instant>,
+) -> Result<()> {
+    let mut dry_runs = Vec::new();
+    for (event, refusal) in formats::valid_only_as_retries(policy, events, clock::wall_us()) {
+        let procedure = context.router.registry().find(&policy.trigger.dry_run_procedure());
+        let procedure = context.router.admit_id(procedure.ok_or_else(policies::no_fallback)?)?;
+        let call = SingleCall { procedure, parameters: event.to_vec(), destination: None, identity: None };
+
+        let when_busy = WhenBusy::bulk(deadline);
+        let pending = call.submit_prepared(Ok(None), &context.router, &context.latency, when_busy).await?;
+        dry_runs.push((pending, refusal));
+    }
+
+    for (pending, refusal) in dry_runs {
+        match call::reply_by(pending, deadline).await {
+            Err(CallError::Failed(failure)) if failure.kind == FailureKind::Parameter => {
+                return Err(AdmissionError::from(refusal).into());
+            }
+            reply => _ = reply?.ok_or_else(policies::no_fallback)?,
+        }
+    }
+
+    Ok(())
 }

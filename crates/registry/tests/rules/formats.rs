@@ -299,7 +299,7 @@ fn one_out_of_bounds_transaction_rejects_the_message() {
     let endpoint = policy.trigger.http.as_ref().unwrap();
     let message = endpoint.format.read(xml.as_bytes(), &endpoint.inputs, policy.event.fields()).unwrap();
     let error =
-        message.prepared_events(&policy, Some(&TokenKey::for_test_cases()), None, 0).unwrap_err().to_string();
+        message.prepared_events(&policy, Some(&TokenKey::for_test_cases()), 0).unwrap_err().to_string();
     assert!(error.contains("in transaction 2"), "{error}");
 }
 

@@ -60,11 +60,10 @@ pub(crate) fn check_event(
     event_table: &EventTable,
     trigger: &Trigger,
     parameters: &[u8],
-    queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
     let mut event = read_event(event_table, trigger, parameters, now_us, Vec::new())?;
-    accept_new(event_table, &mut event, queued_us, now_us)
+    accept_new(event_table, &mut event, None, now_us)
 }
 
 /// Applies the checks that a retry skips, because it gets its stored decision at any age and under any later

@@ -82,37 +82,28 @@ impl Format {
 }
 
 impl Message<'_> {
-    /// Returns the prepared events. If there are several, all are validated up front, so that one invalid
+    /// Returns the prepared events. If there are several, all are validated up front, so that one malformed
     /// event rejects the whole message.
     pub fn prepared_events(
         &self,
         policy: &Policy,
         key: Option<&TokenKey>,
-        queued_us: Option<i64>,
         now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
         debug_assert!(!self.events.is_empty(), "a message has at least one event");
 
-        let prepared = |(event, number): (&Vec<u8>, usize)| {
-            if self.events.len() == 1 {
-                return prepare::parameters(&policy.event, &policy.trigger, key, event);
-            }
+        let prepare = |event: &[u8]| prepare::parameters(&policy.event, &policy.trigger, key, event);
+        if let [event] = &self.events[..] {
+            return Ok(vec![prepare(event)?]);
+        }
 
-            let with_number = |mut error: ParameterError| {
-                if let ParameterError::Value { reason, .. } = &mut error {
-                    *reason = format!("{reason}, in transaction {number}");
-                }
-                error
-            };
-
-            let event =
-                prepare::parameters(&policy.event, &policy.trigger, key, event).map_err(with_number)?;
-            event_parameters::check_event(&policy.event, &policy.trigger, &event, queued_us, now_us)
-                .map_err(with_number)?;
-            Ok(event)
+        let validate = |event: &[u8]| {
+            let prepared = prepare(event)?;
+            event_parameters::read_event(&policy.event, &policy.trigger, &prepared, now_us, Vec::new())?;
+            Ok(prepared)
         };
-
-        self.events.iter().zip(1..).map(prepared).collect()
+        let events = self.events.iter().enumerate();
+        events.map(|(index, event)| validate(event).map_err(|error| in_transaction(error, index))).collect()
     }
 
     /// Encodes the response in the request's format. The result is empty for message types that have no
@@ -138,6 +129,26 @@ impl Message<'_> {
             Origin::Iso20022(references) => references.encode_response(&results.collect::<Vec<_>>(), now_us),
         }
     }
+}
+
+/// Returns those of a message's prepared events that are valid only as retries, each with the error that it
+/// gets if it is new.
+pub fn valid_only_as_retries<'e>(
+    policy: &'e Policy,
+    events: &'e [Vec<u8>],
+    now_us: i64,
+) -> impl Iterator<Item = (&'e [u8], ParameterError)> {
+    events.iter().enumerate().filter_map(move |(index, event)| {
+        let error = event_parameters::check_event(&policy.event, &policy.trigger, event, now_us).err()?;
+        Some((&event[..], in_transaction(error, index)))
+    })
+}
+
+fn in_transaction(mut error: ParameterError, index: usize) -> ParameterError {
+    if let ParameterError::Value { reason, .. } = &mut error {
+        *reason = format!("{reason}, in transaction {}", index + 1);
+    }
+    error
 }
 
 fn event_result<'a>(endpoint: &'a HttpEndpoint, policy: &Policy, row: &'a [Value]) -> EventResult<'a> {
