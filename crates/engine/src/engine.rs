@@ -336,6 +336,7 @@ impl Engine {
     /// Advances the timers by one tick.
     pub fn tick(&mut self) {
         self.queue.tick();
+        self.load.tick();
         if self.leader_epoch.is_none() {
             self.pipeline.tick_as_follower();
         }

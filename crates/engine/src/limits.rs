@@ -1,5 +1,8 @@
 //! Size and time limits of the engine.
 
+/// The interval between the ticks of a busy engine.
+pub const TICK_NS: u64 = 50_000_000;
+
 /// The effect size at which a round is cut, even if the log is busy.
 pub const ROUND_CUT_BYTES: usize = 4 << 20;
 

@@ -53,10 +53,34 @@ impl Account {
     }
 }
 
+/// The rate at which work arrives, as a moving average.
+#[derive(Default)]
+struct Inflow {
+    since_tick_ns: AtomicU64,
+    per_tick_ns: AtomicU64,
+}
+
+impl Inflow {
+    /// The number of ticks that the average follows.
+    const TICKS: u64 = 4;
+
+    fn tick(&self) {
+        let earlier_ns = self.per_tick_ns.load(Relaxed) * (Inflow::TICKS - 1);
+        self.per_tick_ns.store((earlier_ns + self.since_tick_ns.swap(0, Relaxed)) / Inflow::TICKS, Relaxed);
+    }
+
+    /// Returns the work that is expected to arrive within `period_ns`.
+    fn within_ns(&self, period_ns: u64) -> u64 {
+        self.per_tick_ns.load(Relaxed).saturating_mul(period_ns) / limits::TICK_NS
+    }
+}
+
 /// The unfinished work of a node. A call counts once in the total, and fully in each of its partitions.
 pub struct Load {
     total: Account,
     partitions: Box<[Account]>,
+    /// The inflow of each partition. A call on several partitions is divided among them.
+    inflows: Box<[Inflow]>,
     /// The number of jobs that can run at a time.
     parallelism: AtomicU64,
 }
@@ -66,12 +90,18 @@ impl Load {
         Load {
             total: Account::default(),
             partitions: (0..partitions).map(|_| Account::default()).collect(),
+            inflows: (0..partitions).map(|_| Inflow::default()).collect(),
             parallelism: AtomicU64::new(1),
         }
     }
 
     pub(crate) fn set_parallelism(&self, threads: usize) {
         self.parallelism.store(threads.max(1) as u64, Relaxed);
+    }
+
+    /// Updates the inflows. Call this once per tick.
+    pub fn tick(&self) {
+        self.inflows.iter().for_each(Inflow::tick);
     }
 
     /// Returns the predicted time until all admitted calls have run.
@@ -84,10 +114,13 @@ impl Load {
     /// executor.
     #[inline]
     pub fn delays(&self, slice: &Slice, limit_ns: u64) -> bool {
-        self.total.ns_for(slice.class) > limit_ns && self.predicted_wait_ns(slice) > limit_ns
+        // At worst, each partition gets as much time as all the queued work takes.
+        let worst_ns = self.total.ns_for(slice.class) * self.partitions.len() as u64;
+        worst_ns > limit_ns && self.predicted_wait_ns(slice, limit_ns) > limit_ns
     }
 
-    fn predicted_wait_ns(&self, slice: &Slice) -> u64 {
+    /// Returns the wait for the queued work, and for the work that arrives within `period_ns`.
+    fn predicted_wait_ns(&self, slice: &Slice, period_ns: u64) -> u64 {
         let mut wait_ns = 0;
         let mut finish_ns = 0;
         for &(id, own_ns) in &slice.demand {
@@ -97,8 +130,18 @@ impl Load {
         }
 
         // Partitions take turns on the executors, so no other one gets more time than the slice's own need.
-        let competing = self.partitions.iter().map(|account| account.ns_for(slice.class).min(finish_ns));
-        let shared_ns = competing.sum::<u64>().min(self.total.ns_for(slice.class));
+        // One with a shorter queue also uses its turns for the calls that arrive meanwhile.
+        let mut competing_ns = 0;
+        let mut overtaking_ns = 0;
+        for (account, inflow) in self.partitions.iter().zip(&self.inflows) {
+            let queued_ns = account.ns_for(slice.class);
+            competing_ns += queued_ns.min(finish_ns);
+            if slice.class == Class::Rejectable {
+                overtaking_ns += inflow.within_ns(period_ns).min(wait_ns.saturating_sub(queued_ns));
+            }
+        }
+
+        let shared_ns = competing_ns.min(self.total.ns_for(slice.class)) + overtaking_ns;
         wait_ns.max(shared_ns / self.parallelism.load(Relaxed))
     }
 
@@ -106,8 +149,13 @@ impl Load {
     pub fn charge(&self, slice: Slice) -> Submission {
         let Slice { mut calls, class, charges, demand, total_ns } = slice;
         self.total.0[class as usize].fetch_add(total_ns, Relaxed);
+
+        let held_ns = demand.iter().map(|(_, ns)| ns).sum::<u64>().max(1);
         for (id, ns) in demand {
             self.partitions[usize::from(id)].0[class as usize].fetch_add(ns, Relaxed);
+            self.inflows[usize::from(id)]
+                .since_tick_ns
+                .fetch_add(ns.saturating_mul(total_ns) / held_ns, Relaxed);
         }
 
         calls.charges = charges.into();

@@ -11,7 +11,10 @@ use crate::{
     submission::Submission,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 use tollgate_procedures::{Kind, PartitionSet, Procedure, partitions::restart_with, procedure::Code};
 use tollgate_schema::ring::Ring;
 
@@ -23,6 +26,7 @@ struct Priced {
     node: Node,
     costs: Costs,
     load: Arc<Load>,
+    ring: Ring,
 }
 
 impl Priced {
@@ -40,7 +44,7 @@ impl Priced {
 
         let load = Arc::new(Load::new(PARTITIONS));
         node.engine.share_load(load.clone());
-        Priced { node, costs, load }
+        Priced { node, costs, load, ring: Ring::new(PARTITIONS) }
     }
 
     fn batch(&self, procedure: &str, partition: u16, calls: i64) -> Batch {
@@ -51,7 +55,7 @@ impl Priced {
 
     fn slices(&self, batch: Batch, class: Class, ns_max: u64) -> Vec<Slice> {
         let registry = &self.node.registry;
-        let mut calls = Submission::new(batch, registry, &Ring::new(PARTITIONS), false);
+        let mut calls = Submission::new(batch, registry, &self.ring, false);
         let mut slices = Vec::new();
         while !calls.is_empty() {
             slices.push(Slice::take(&mut calls, class, ns_max, registry, &self.costs, PARTITIONS));
@@ -88,6 +92,52 @@ fn backlog_delays_its_partition_and_competes_for_executors() {
 
     priced.node.engine.set_parallelism(2);
     assert!(!priced.delays("Slow", 1, Class::Rejectable, 210));
+}
+
+#[test]
+fn admitted_calls_of_a_busy_partition_wait_no_longer_than_the_limit() {
+    const LIMIT_MS: u64 = 500;
+
+    // One executor runs a call per step. Partition 0 gets a call per step, and each other one every fourth.
+    let mut priced = Priced::new();
+    let mut job = priced.node.engine.new_job();
+    let mut admitted_at = VecDeque::new();
+    let mut busy_until = 0;
+    let mut longest_steps = 0;
+
+    for step in 0..1_000 {
+        if step >= busy_until {
+            if !job.assignments.is_empty() {
+                job.run(priced.node.now_us).unwrap();
+                priced.node.engine.finish(&mut job);
+            }
+
+            priced.node.engine.assign(&mut job, true);
+            busy_until = step;
+            for assigned in &job.assignments {
+                let calls = assigned.work.calls.len();
+                busy_until += calls as u64;
+                if assigned.locks == PartitionSet::one(0) {
+                    let waits = admitted_at.drain(..calls).map(|admitted| step - admitted);
+                    longest_steps = waits.fold(longest_steps, u64::max);
+                }
+            }
+        }
+
+        let other = (step % 4) as u16;
+        for partition in BTreeSet::from([0, other]) {
+            if !priced.delays("Slow", partition, Class::Rejectable, LIMIT_MS) {
+                priced.queue(priced.batch("Slow", partition, 1), Class::Rejectable);
+                admitted_at.extend((partition == 0).then_some(step));
+            }
+        }
+        if step % 5 == 0 {
+            priced.node.engine.tick();
+        }
+    }
+
+    let longest_ms = longest_steps * 10;
+    assert!((LIMIT_MS / 2..=LIMIT_MS * 5 / 4).contains(&longest_ms), "{longest_ms} ms");
 }
 
 #[test]

@@ -299,6 +299,7 @@ impl AdmissionControl {
     }
 }
 
+const _: () = assert!(limits::EXECUTOR_TICK_MS * NS_PER_MS == tollgate_engine::limits::TICK_NS);
 const _: () = assert!(limits::EXECUTOR_BATCHES_MAX <= Semaphore::MAX_PERMITS);
 const _: () = assert!(2 * (PACED_WAIT_MAX_NS + SLICE_NS) <= WAIT_MAX_NS, "bulk loads would cause rejections");
 
