@@ -667,3 +667,12 @@ CREATE TABLE TOLLGATE_PRODUCER_SHARES (
   OFFSETS        VARBINARY(131072)   NOT NULL,  -- within the batch, each in 2 little-endian bytes
   PRIMARY KEY (TOPIC, PART, PRODUCER, FIRST_SEQUENCE)
 ) USING TTL 24 HOURS ON COLUMN AT;
+
+-- Further details of the rows in TOLLGATE_IMPORT_OFFSETS. Stored in partition 0.
+CREATE TABLE TOLLGATE_IMPORT_EPOCHS (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  PART           INTEGER             NOT NULL,
+  LEADER_EPOCH   INTEGER,                       -- in which the log reached the offset
+  STARTS_AT      TIMESTAMP,                     -- set until the first offset has been looked up
+  PRIMARY KEY (NAME, PART)
+);

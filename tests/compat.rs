@@ -10,6 +10,7 @@ mod support;
 mod compat {
     mod avro;
     mod backup_to_s3;
+    mod brokers;
     mod console;
     mod demo;
     mod documentation;

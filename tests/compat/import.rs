@@ -6,7 +6,7 @@ use crate::{
         Server, Settings, ad_hoc,
         cluster::{Cluster, run_cli},
         import::{self, Source, wait_for, wait_for_offsets, wait_for_state},
-        scale, wait,
+        programs, scale, wait,
     },
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -16,7 +16,7 @@ use rdkafka::{
     consumer::Consumer as _,
     producer::{BaseRecord, Producer as _},
 };
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 /// Returns the first column of a query's rows.
 fn numbers(server: &Server, query: &str) -> Vec<i64> {
@@ -159,6 +159,57 @@ fn import_follows_changes_to_its_topic_and_never_skips_silently() {
     wait_for_offsets(&server, "log", 13);
     assert_eq!(import::dead_letters(&server, "log")[0]["tollgate.truncated"], "true");
     assert_eq!(logged().last(), Some(&21));
+}
+
+#[test]
+fn truncation_is_detected_after_a_pause_a_restart_and_a_restore() {
+    let mut broker = KafkaBroker::start();
+    broker.create_topic("log", 2, &[]);
+    let source = Source::connect(broker.address, &[]);
+    source.produce("log", 0, 0..20);
+    source.produce("log", 1, 0..20);
+    let flushed = fs::metadata(broker.segment("log", 1)).unwrap().len();
+    source.produce("log", 1, 20..30);
+
+    let dynamic_sections = import::section("log", broker.address, "table = 'log'\nformat = 'csv'");
+    let mut server = Server::with(&Settings { dynamic_sections, ..Settings::default() });
+    server.volt_sql("CREATE TABLE log (number INTEGER)");
+    wait_for_offsets(&server, "log", 50);
+    run_cli(&server, &["import", "pause", "log"]);
+    run_cli(&server, &["backup", "copy"]);
+
+    // The stored offset is valid again in the new log.
+    broker.kill();
+    fs::File::options().write(true).open(broker.segment("log", 1)).unwrap().set_len(flushed).unwrap();
+    broker.restart();
+    Source::connect(broker.address, &[]).produce("log", 1, 100..130);
+
+    let assert_stops = |server: &Server| {
+        run_cli(server, &["import", "resume", "log"]);
+        let error = wait_for_state(server, "log", "stopped");
+        assert!(error.contains("partition 1 no longer has offset 30"), "{error}");
+        assert_eq!(numbers(server, "SELECT COUNT(*) FROM log"), [50]);
+    };
+    assert_stops(&server);
+
+    server.kill();
+    server.restart();
+    assert_stops(&server);
+
+    server.kill();
+    fs::remove_dir_all(server.data_directory()).unwrap();
+    programs::run(&mut server.command(&["restore", "copy", "--data-dir", "data"]));
+    server.restart();
+    assert_stops(&server);
+
+    // The partition that lost nothing continues in the new epoch.
+    run_cli(&server, &["import", "seek", "log", "--partition", "1", "--offset", "20"]);
+    Source::connect(broker.address, &[]).produce("log", 0, [130]);
+    wait_for_offsets(&server, "log", 71);
+    assert_eq!(
+        numbers(&server, "SELECT * FROM log WHERE number >= 100 ORDER BY 1"),
+        Vec::from_iter(100..=130)
+    );
 }
 
 #[test]

@@ -1,6 +1,10 @@
-//! OpenID Connect against `oidc_provider.js`, which signs its tokens with the Node.js crypto module.
+//! OpenID Connect against a certified provider, and against `oidc_provider.js`, which also signs tokens that
+//! no real provider would.
 
-use crate::support::{Server, Settings, http, security::*, server::free_address};
+use crate::{
+    compat::tools::Service,
+    support::{Server, Settings, http, programs, security::*, server::free_address},
+};
 use serde_json::json;
 use std::{
     io::{BufRead, BufReader},
@@ -41,6 +45,45 @@ fn start() -> (Provider, Server) {
             ..secured()
         }),
     )
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn browser_logs_in_at_a_certified_provider() {
+    let config = format!(
+        "{GROUPS}[security.oidc]\nissuer = 'ISSUER'\nclient_id = 'console'\nclient_secret_file = 'secret'\n\
+         public_url = 'PUBLIC_URL'\nscopes = 'openid email groups'\n"
+    );
+    let shell = "echo 'top secret+%' > secret";
+    let mut server = Server::prepare(&Settings { dynamic_sections: config, shell, ..secured() });
+
+    let url = format!("http://{}", server.http);
+    let provider = Service::identity_provider(&url);
+    server.change_config("ISSUER", &format!("http://{}", provider.address));
+    server.change_config("PUBLIC_URL", &url);
+    server.restart();
+
+    // The provider logs in whom the header names. Its ID tokens have no claims about the user but `sub`.
+    let log_in = |account: &str| {
+        let mut browser = Command::new("curl");
+        browser.args([
+            "--silent",
+            "--location",
+            "--cookie",
+            "",
+            "--header",
+            &format!("X-Account: {account}"),
+        ]);
+        browser.args(["--output", "/dev/null", &format!("{url}/api/v1/session/oidc")]);
+        serde_json::from_str::<serde_json::Value>(&programs::run(
+            browser.arg(format!("{url}/api/v1/session")),
+        ))
+    };
+
+    let session = log_in("ann").unwrap();
+    assert_eq!((&session["user"], &session["roles"]), (&json!("ann@metro.example"), &json!(["analyst"])));
+
+    assert_eq!(log_in("unverified").unwrap()["login_required"], true);
 }
 
 #[test]

@@ -223,6 +223,44 @@ fn erasure_reports_dead_letters_that_may_be_another_customers() {
 }
 
 #[test]
+fn erasure_finds_the_owner_of_a_dead_letter_in_the_format_of_its_topic() {
+    let nested = "kafka = { topic = 'incoming', record = { account = 'payer.account', id = 'id', email = 'email', \
+                  shop = 'shop' } }";
+    let server = shop(SCHEMA, &POLICY.replace("kafka.topic = 'incoming'", nested));
+    run_sql(&server, "CREATE TABLE moves (payee VARCHAR(20), account VARCHAR(20), cents INTEGER)");
+    for format in ["csv", "avro"] {
+        let properties = format!("PROPERTIES (producer.format.value={format})");
+        run_sql(&server, &format!("CREATE TOPIC {format}_moves EXECUTE PROCEDURE moves.insert {properties}"));
+    }
+
+    let fields = ["payee", "account", "cents"].map(|name| json!({ "name": name, "type": "string" }));
+    let schema = json!({ "type": "record", "name": "Move", "fields": fields }).to_string();
+    let registered =
+        administer(&server, "POST", "/subjects/avro_moves-value/versions", &json!({ "schema": schema }));
+    let header = format!("\0\0\0\0{}", registered["id"].as_u64().unwrap() as u8 as char);
+
+    // Ann pays Bob, and then Bob pays Ann. A short Avro string starts with twice its length.
+    let parties = [["ann-account", "bob-account"], ["bob-account", "ann-account"]];
+    let topics = [
+        (
+            "incoming",
+            parties.map(|[payer, payee]| json!({ "payer": { "account": payer }, "shop": payee }).to_string()),
+        ),
+        ("csv_moves", parties.map(|[payer, payee]| format!("{payee},{payer},bad"))),
+        ("avro_moves", parties.map(|[payer, payee]| format!("{header}\x16{payee}\x16{payer}\x06bad"))),
+    ];
+    for (topic, invalid) in &topics {
+        kafka(&server, "admin").produce(topic, 0, batch(invalid, Compression::None, None).into());
+    }
+
+    let text = printed(&erase_ann(&server), false);
+    for (topic, [_, bobs]) in topics {
+        assert_eq!(records(&server, &format!("{topic}.errors")), [(0, String::new()), (1, bobs)]);
+        assert!(text.contains(&format!("topic {topic}.errors at offset 1 of partition 0")), "{text}");
+    }
+}
+
+#[test]
 fn erasure_blanks_dead_letters_with_any_spelling_of_a_normalized_key() {
     let policy = POLICY.replace("id = 'id' }", "id = 'id', inputs.email = 'email_normal(email)' }");
     let server = shop(SCHEMA, &policy);

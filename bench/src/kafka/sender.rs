@@ -1,7 +1,5 @@
 //! A librdkafka producer that sends records at full speed or at a fixed rate, and checks their delivery.
 
-#![expect(clippy::disallowed_methods, reason = "the generator polls for at most `FULL_POLL`")]
-
 use crate::{
     clock::now_ns,
     load::{

@@ -122,6 +122,8 @@ pub struct ErasureMatches {
     pub left_in_views: BTreeMap<String, u64>,
     /// The tables, streams, lists and topics with the subject's strings, in rows that may be someone else's.
     pub strays: BTreeSet<String>,
+    /// The dead-letter topics that could not be searched, each with the reason.
+    pub unread_topics: BTreeMap<String, String>,
     /// The number of rows per stream that have personal data of an entity that can no longer be identified.
     pub left_in_streams: BTreeMap<String, u64>,
     /// The streams and tables that keep the subject's rows, which identify its values in those views.

@@ -67,7 +67,9 @@ fn api_error(error: ImportError) -> ApiError {
         ImportError::UnknownPartition(_) => ApiError::parameter("partition", error),
         ImportError::InvalidOffset { .. } => ApiError::parameter("offset", error),
         ImportError::Call(error) => error.into(),
-        ImportError::Kafka { .. } => ApiError::unavailable("unavailable", error.to_string()),
+        ImportError::Kafka { .. } | ImportError::Client(_) | ImportError::Unavailable { .. } => {
+            ApiError::unavailable("unavailable", error.to_string())
+        }
         _ => ApiError::new(StatusCode::CONFLICT, "conflict", error.to_string()),
     }
 }

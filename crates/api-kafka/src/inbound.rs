@@ -267,7 +267,6 @@ impl Inbound<'_> {
                 part: self.part,
                 offset: record.offset_delta.into(),
                 timestamp_ms: self.batch.head.time_ms(record.timestamp_delta_ms),
-                is_imported: false,
                 key: record.key,
                 value: record.value,
                 headers: &headers,

@@ -45,6 +45,8 @@ pub struct ExportConfig {
     pub reset: bool,
     /// Additional librdkafka properties.
     pub properties: BTreeMap<String, String>,
+    /// Shell command that prints a token for SASL/OAUTHBEARER.
+    pub token_command: String,
     /// Maximum time for which rows are batched before a Parquet file is written.
     #[serde(deserialize_with = "units::milliseconds")]
     pub every_ms: u64,
@@ -74,6 +76,7 @@ impl Default for ExportConfig {
             skip_rejected_rows: false,
             reset: false,
             properties: BTreeMap::new(),
+            token_command: String::new(),
             every_ms: 60_000,
             file_bytes: 128 << 20,
             tables_every_ms: 86_400_000,
@@ -186,6 +189,7 @@ impl ExportConfig {
             ("skip_rejected_rows", self.skip_rejected_rows),
             ("reset", self.reset),
             ("properties", !self.properties.is_empty()),
+            ("token_command", !self.token_command.is_empty()),
             ("format", self.format() != ExportFormat::Parquet),
             ("mode", self.mode() != ExportMode::ExactlyOnce),
         ];

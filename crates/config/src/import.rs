@@ -34,6 +34,8 @@ pub struct ImportConfig {
     pub options: BTreeMap<String, String>,
     /// Additional librdkafka properties.
     pub properties: BTreeMap<String, String>,
+    /// Shell command that prints a token for SASL/OAUTHBEARER.
+    pub token_command: String,
 }
 
 /// The destination of an import's records.

@@ -9,13 +9,12 @@ use crate::{
     error::ExportError,
     partition_export::{PartitionExport, SendOutcome, untag},
     progress::{Failure, WINDOW_ROWS},
-    retry,
-    target::{self, DeliveryReport, Producer},
-    topics::Topics,
+    retry, target, topics,
 };
 use rdkafka::{error::KafkaError, producer::Producer as _};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tollgate_config::export::ExportConfig;
+use tollgate_kafka_client::{Connector, DeliveryReport, Producer, STALL_TIMEOUT};
 use tollgate_node::background::Backoff;
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -29,24 +28,28 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The worker for one at-least-once export.
 pub(crate) struct AtLeastOnce {
     export: ExportConfig,
+    connector: Connector,
     caller: Caller,
     partition_exports: Vec<PartitionExport>,
+    /// For each partition with rows in flight, the time since which none has been delivered.
+    waiting_since: Vec<Option<Instant>>,
     backoff: Backoff,
-    topics: Topics,
 }
 
 impl AtLeastOnce {
     pub(crate) fn new(
         export: ExportConfig,
+        connector: Connector,
         caller: Caller,
         partition_exports: Vec<PartitionExport>,
     ) -> AtLeastOnce {
         AtLeastOnce {
             export,
+            connector,
             caller,
+            waiting_since: vec![None; partition_exports.len()],
             partition_exports,
             backoff: Backoff::default(),
-            topics: Topics::default(),
         }
     }
 
@@ -90,16 +93,20 @@ impl AtLeastOnce {
             partition_export.publish_position();
         }
 
-        let config = target::gapless_config(&self.export, (2 * WINDOW_ROWS) * self.partition_exports.len());
-        let producer = target::producer(&config)?;
-        self.topics.prepare(&self.export, &self.caller, &producer, &mut self.partition_exports, None)?;
-        for partition_export in &self.partition_exports {
-            partition_export.stats.mark_running();
+        let producer =
+            target::gapless_producer(&self.connector, 2 * WINDOW_ROWS * self.partition_exports.len())?;
+        topics::prepare(&self.caller, &producer, &mut self.partition_exports)?;
+
+        // Only a delivery shows that a stalled partition has recovered.
+        for (partition_export, since) in self.partition_exports.iter().zip(&self.waiting_since) {
+            if !is_stalled(*since) {
+                partition_export.stats.mark_running();
+            }
         }
 
         let outcome = self.send_loop(&producer, stop);
-        if outcome.is_ok() {
-            // Rows that are not delivered in time are sent again on the next start.
+        if matches!(outcome, Ok(()) | Err(ExportError::Stalled(_))) {
+            // Rows that are not delivered in time are sent again by the next producer.
             let _ = producer.flush(FLUSH_TIMEOUT);
         }
 
@@ -116,7 +123,9 @@ impl AtLeastOnce {
 
     /// Sends rows until the export stops or fails.
     fn send_loop(&mut self, producer: &Producer, stop: &StopSignal) -> Result<(), ExportError> {
+        let started = clock::now();
         let mut wait = Duration::ZERO;
+        let mut last_error = None;
         while !stop.is_stopped() {
             target::poll(producer, wait);
             self.process_reports(&producer.context().take_reports())?;
@@ -136,6 +145,14 @@ impl AtLeastOnce {
                         export.stats.record_error(&error);
                     }
                 }
+                last_error = Some(error);
+            }
+
+            // Each producer gets the whole time, also for rows that stalled its predecessor.
+            if self.has_stalled_partition() && is_stalled(Some(started)) {
+                return Err(ExportError::Stalled(
+                    last_error.unwrap_or_else(|| "rows are not acknowledged".into()),
+                ));
             }
 
             let now_ms = now_ms();
@@ -154,6 +171,18 @@ impl AtLeastOnce {
         }
 
         Ok(())
+    }
+
+    fn has_stalled_partition(&mut self) -> bool {
+        for (export, since) in self.partition_exports.iter().zip(&mut self.waiting_since) {
+            if export.progress.in_flight_rows() > 0 {
+                since.get_or_insert_with(clock::now);
+            } else if !export.wants_rows(&self.caller) {
+                *since = None;
+            }
+        }
+
+        self.waiting_since.iter().any(|since| is_stalled(*since))
     }
 
     fn has_rows_in_flight(&self) -> bool {
@@ -178,8 +207,10 @@ impl AtLeastOnce {
             }
         }
 
-        for (partition_export, delivered) in self.partition_exports.iter().zip(delivered) {
+        for (index, (partition_export, delivered)) in self.partition_exports.iter().zip(delivered).enumerate()
+        {
             if delivered > 0 {
+                self.waiting_since[index] = None;
                 self.backoff.succeeded();
                 partition_export.stats.record_delivered(delivered);
                 partition_export.publish_position();
@@ -217,6 +248,10 @@ impl AtLeastOnce {
 
         Ok(has_read)
     }
+}
+
+fn is_stalled(since: Option<Instant>) -> bool {
+    since.is_some_and(|since| clock::now() - since >= STALL_TIMEOUT)
 }
 
 /// Returns the monotonic time in milliseconds.

@@ -3,32 +3,28 @@
 
 use crate::{
     error::ExportError,
-    target::{DeliveryContext, PROGRESS_TOPIC, REQUEST_TIMEOUT, TRANSACTION_TIMEOUT},
+    target::{PROGRESS_TOPIC, TRANSACTION_TIMEOUT},
 };
 use rdkafka::{
-    ClientConfig, Message, Offset, TopicPartitionList,
-    config::FromClientConfigAndContext,
-    consumer::{BaseConsumer, Consumer, ConsumerContext},
+    Message,
+    consumer::Consumer as _,
     error::{KafkaError, RDKafkaErrorCode},
 };
 use serde::{Deserialize, Serialize};
 use std::{ops::Range, time::Duration};
+use tollgate_kafka_client::{Client as _, Connector, Consumer, REQUEST_TIMEOUT, records::PartitionReader};
 use tollgate_sys::{clock, stop::StopSignal};
-
-impl ConsumerContext for DeliveryContext {}
 
 /// Consumer poll timeout.
 const POLL: Duration = Duration::from_millis(100);
 /// Time without progress after which a read fails. It allows for the broker's check for expired transactions,
 /// which runs every 10 seconds by default.
-const STALL_TIMEOUT: Duration = TRANSACTION_TIMEOUT.saturating_add(Duration::from_secs(15));
+const READ_TIMEOUT: Duration = TRANSACTION_TIMEOUT.saturating_add(Duration::from_secs(15));
 
 /// Number of offsets at the end of the topic that the first search covers.
 const FIRST_SEARCH_OFFSETS: i64 = 10_000;
 /// Factor by which each further search widens.
 const SEARCH_GROWTH: i64 = 16;
-
-type CheckpointConsumer = BaseConsumer<DeliveryContext>;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Checkpoint {
@@ -40,19 +36,18 @@ pub(crate) fn encode(next_offset: u64) -> String {
     serde_json::to_string(&Checkpoint { next_offset }).expect("a checkpoint always serializes")
 }
 
-fn consumer(config: &ClientConfig, isolation: &str) -> Result<CheckpointConsumer, ExportError> {
-    let mut config = config.clone();
-    config.set("isolation.level", isolation);
-
-    // librdkafka requires a group ID, although this consumer never commits offsets.
-    config.set("group.id", "tollgate-export").set("enable.auto.commit", "false");
-    config.set("enable.partition.eof", "true").set("auto.offset.reset", "earliest");
-    BaseConsumer::from_config_and_context(&config, DeliveryContext::default())
-        .map_err(ExportError::kafka("creating a consumer"))
+fn consumer(connector: &Connector, isolation: &str) -> Result<Consumer, ExportError> {
+    Ok(connector.consumer(&[
+        ("isolation.level", isolation),
+        ("enable.auto.commit", "false"),
+        ("enable.partition.eof", "true"),
+        ("auto.offset.reset", "earliest"),
+    ])?)
 }
 
 /// Returns the offsets that the consumer's isolation level can read.
-fn readable_offsets(consumer: &CheckpointConsumer) -> Result<Range<i64>, ExportError> {
+fn readable_offsets(consumer: &Consumer) -> Result<Range<i64>, ExportError> {
+    consumer.handle_events();
     let (low, high) = consumer
         .fetch_watermarks(PROGRESS_TOPIC, 0, REQUEST_TIMEOUT)
         .map_err(ExportError::kafka("fetching the end offset of the checkpoint topic"))?;
@@ -65,12 +60,12 @@ fn readable_offsets(consumer: &CheckpointConsumer) -> Result<Range<i64>, ExportE
 /// Compaction keeps the marker of every transaction for at least a day by default, so the topic can have
 /// millions of records. The search therefore starts near the end, and widens until it finds the key.
 pub(crate) fn read(
-    config: &ClientConfig,
+    connector: &Connector,
     key: &str,
     stop: &StopSignal,
 ) -> Result<Option<Option<u64>>, ExportError> {
-    let written = readable_offsets(&consumer(config, "read_uncommitted")?)?;
-    let mut reader = consumer(config, "read_committed")?;
+    let written = readable_offsets(&consumer(connector, "read_uncommitted")?)?;
+    let mut reader = consumer(connector, "read_committed")?;
     if !wait_for_transactions(&reader, written.end, stop)? {
         return Ok(None);
     }
@@ -78,7 +73,7 @@ pub(crate) fn read(
     let mut length = FIRST_SEARCH_OFFSETS;
     loop {
         let start = written.start.max(written.end - length);
-        let found = search(&reader, key, start..written.end, stop)?;
+        let found = search(reader, key, start..written.end, stop)?;
 
         // Only a search that finished without a checkpoint is widened.
         if found != Some(None) || start == written.start {
@@ -88,18 +83,14 @@ pub(crate) fn read(
         length = length.saturating_mul(SEARCH_GROWTH);
 
         // A new consumer cannot have messages or an end-of-topic event left over from the last search.
-        reader = consumer(config, "read_committed")?;
+        reader = consumer(connector, "read_committed")?;
     }
 }
 
 /// Waits until the transactions that started before `end` have committed or aborted, because an open
 /// transaction of any exporter hides all later records. Returns `false` if the export is stopped first.
-fn wait_for_transactions(
-    reader: &CheckpointConsumer,
-    end: i64,
-    stop: &StopSignal,
-) -> Result<bool, ExportError> {
-    let deadline = clock::now() + STALL_TIMEOUT;
+fn wait_for_transactions(reader: &Consumer, end: i64, stop: &StopSignal) -> Result<bool, ExportError> {
+    let deadline = clock::now() + READ_TIMEOUT;
     loop {
         let last_stable = readable_offsets(reader)?.end;
         if last_stable >= end {
@@ -117,26 +108,24 @@ fn wait_for_transactions(
 
 /// Returns the latest checkpoint for `key` within `offsets`, in the same form as [`read`].
 fn search(
-    reader: &CheckpointConsumer,
+    consumer: Consumer,
     key: &str,
     offsets: Range<i64>,
     stop: &StopSignal,
 ) -> Result<Option<Option<u64>>, ExportError> {
     let failed = ExportError::kafka("reading the checkpoint topic");
-    let mut assignment = TopicPartitionList::new();
-    assignment.add_partition_offset(PROGRESS_TOPIC, 0, Offset::Offset(offsets.start)).map_err(&failed)?;
-    reader.assign(&assignment).map_err(&failed)?;
+    let reader = PartitionReader::start(consumer, PROGRESS_TOPIC, 0, offsets.start).map_err(&failed)?;
 
     let mut found = None;
-    let mut position = reader.position().map_err(&failed)?;
-    let mut deadline = clock::now() + STALL_TIMEOUT;
+    let mut position = reader.position();
+    let mut deadline = clock::now() + READ_TIMEOUT;
     while !stop.is_stopped() {
         match reader.poll(POLL) {
             // Transaction markers advance the position without producing a message.
             None => {
-                let previous = std::mem::replace(&mut position, reader.position().map_err(&failed)?);
+                let previous = std::mem::replace(&mut position, reader.position());
                 if position != previous {
-                    deadline = clock::now() + STALL_TIMEOUT;
+                    deadline = clock::now() + READ_TIMEOUT;
                 } else if clock::now() >= deadline {
                     return Err(failed(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)));
                 }
@@ -161,7 +150,6 @@ fn search(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target;
     use rdkafka::{
         mocking::MockCluster,
         producer::{BaseRecord, Producer as _},
@@ -173,22 +161,22 @@ mod tests {
     fn read_fails_if_fetching_makes_no_progress() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic(PROGRESS_TOPIC, 1, 1).unwrap();
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", cluster.bootstrap_servers());
+        let connector =
+            Connector::new("test", &cluster.bootstrap_servers(), &Default::default(), "").unwrap();
 
-        let producer = target::producer(&config).unwrap();
+        let producer = connector.producer(&[]).unwrap();
         let checkpoint = encode(7);
         producer.send(BaseRecord::with_opaque_to(PROGRESS_TOPIC, 0).key("key").payload(&checkpoint)).unwrap();
-        producer.flush(STALL_TIMEOUT).unwrap();
+        producer.flush(READ_TIMEOUT).unwrap();
 
         // librdkafka retries this error without reporting it.
         let errors = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 10_000];
         cluster.request_errors(RDKafkaApiKey::Fetch, &errors);
-        let error = read(&config, "key", &StopSignal::default()).unwrap_err().to_string();
+        let error = read(&connector, "key", &StopSignal::default()).unwrap_err().to_string();
         assert!(error.starts_with("reading the checkpoint topic") && error.contains("Timed out"), "{error}");
 
         cluster.clear_request_errors(RDKafkaApiKey::Fetch);
-        assert_eq!(read(&config, "key", &StopSignal::default()).unwrap(), Some(Some(7)));
+        assert_eq!(read(&connector, "key", &StopSignal::default()).unwrap(), Some(Some(7)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::{calls::CallError, retry::ResumeError, target::PROGRESS_TOPIC};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use tollgate_kafka_client::{ClientError, STALL_TIMEOUT};
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ExportError {
@@ -11,10 +12,17 @@ pub(crate) enum ExportError {
     Kafka { operation: &'static str, error: KafkaError },
     #[error("cannot deliver row {offset}: {code}")]
     Row { offset: u64, code: RDKafkaErrorCode },
-    #[error("topic {0} does not exist in the target cluster")]
-    NoTopic(String),
-    #[error("{0}; topic {1} does not exist in the target cluster")]
-    TopicCreation(String, String),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("no progress for {} seconds, so the producer is replaced: {}", STALL_TIMEOUT.as_secs(), .0)]
+    Stalled(String),
+    #[error("topic {PROGRESS_TOPIC} would let checkpoints expire; set its cleanup.policy to compact alone")]
+    CheckpointsExpire,
+    #[error(
+        "topic {PROGRESS_TOPIC} has a replication factor of {found}, so a broker failure could lose the \
+         checkpoint of rows that survive it; raise it to {required} with kafka-reassign-partitions.sh"
+    )]
+    CheckpointReplicas { found: usize, required: usize },
     #[error(transparent)]
     Resume(#[from] ResumeError),
     #[error("another exporter has taken over: {0}")]

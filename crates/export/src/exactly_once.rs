@@ -12,8 +12,8 @@ use crate::{
     partition_export::{PartitionExport, untag},
     progress::WINDOW_ROWS,
     retry::{self, RetryAction},
-    target::{self, PROGRESS_TOPIC, Producer, REQUEST_TIMEOUT, TRANSACTION_TIMEOUT},
-    topics::Topics,
+    target::{self, PROGRESS_TOPIC, TRANSACTION_TIMEOUT},
+    topics,
 };
 use rdkafka::{
     error::KafkaError,
@@ -21,6 +21,7 @@ use rdkafka::{
 };
 use std::time::{Duration, Instant};
 use tollgate_config::export::ExportConfig;
+use tollgate_kafka_client::{Client as _, Connector, Producer, REQUEST_TIMEOUT, STALL_TIMEOUT};
 use tollgate_node::background::Backoff;
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -28,6 +29,9 @@ use tollgate_sys::{clock, stop::StopSignal};
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of rows after which a transaction is committed.
 const COMMIT_ROWS: usize = WINDOW_ROWS;
+/// Time after which an idle export repeats its checkpoint. This keeps it near the end of the topic, where the
+/// search starts, and keeps the transactional ID from expiring.
+const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_hours(1);
 /// Time between polls while there is nothing to send.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 /// The delivery tag of a checkpoint record.
@@ -36,10 +40,10 @@ const CHECKPOINT_TAG: usize = usize::MAX;
 /// The export of one partition of a stream by one transactional producer.
 pub(crate) struct ExactlyOnce {
     export: ExportConfig,
+    connector: Connector,
     caller: Caller,
     partition_export: PartitionExport,
     backoff: Backoff,
-    topics: Topics,
     id: String,
 }
 
@@ -54,6 +58,7 @@ enum TransactionFailure {
 impl ExactlyOnce {
     pub(crate) fn new(
         export: ExportConfig,
+        connector: Connector,
         caller: Caller,
         partition_export: PartitionExport,
     ) -> ExactlyOnce {
@@ -61,14 +66,7 @@ impl ExactlyOnce {
         let cluster = caller.node.cluster_id;
         let id = format!("tollgate-{cluster:016x}-{}-{}-{}", export.name, stats.stream_name, stats.partition);
 
-        ExactlyOnce {
-            export,
-            caller,
-            partition_export,
-            backoff: Backoff::default(),
-            topics: Topics::default(),
-            id,
-        }
+        ExactlyOnce { export, connector, caller, partition_export, backoff: Backoff::default(), id }
     }
 
     /// Runs the export until it is stopped or a fatal error occurs.
@@ -101,16 +99,11 @@ impl ExactlyOnce {
 
     /// Creates a producer and uses it until the export stops or the producer fails.
     fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
-        let producer =
-            target::producer(&target::transactional_config(&self.export, 2 * COMMIT_ROWS, &self.id))?;
+        let producer = target::transactional_producer(&self.connector, 2 * COMMIT_ROWS, &self.id)?;
         let partition_exports = std::slice::from_mut(&mut self.partition_export);
-        self.topics.prepare(
-            &self.export,
-            &self.caller,
-            &producer,
-            partition_exports,
-            Some(PROGRESS_TOPIC),
-        )?;
+        for destination in topics::prepare(&self.caller, &producer, partition_exports)?.values() {
+            topics::prepare_checkpoints(&self.connector, &producer, destination)?;
+        }
 
         // This call succeeds only on the leader, which keeps a deposed leader from fencing its successor.
         self.partition_export.load_position(&self.caller)?;
@@ -118,7 +111,7 @@ impl ExactlyOnce {
             return Ok(());
         }
 
-        let Some(progress) = checkpoint::read(&target::config(&self.export), &self.id, stop)? else {
+        let Some(progress) = checkpoint::read(&self.connector, &self.id, stop)? else {
             return Ok(());
         };
 
@@ -130,19 +123,20 @@ impl ExactlyOnce {
 
         self.partition_export.progress = super::progress::Progress::new(begin);
         self.partition_export.publish_position();
-        self.partition_export.stats.mark_running();
 
-        let mut has_checkpoint = progress == Some(begin);
+        // The first transaction needs no rows. Its commit shows that the export works.
+        let mut working_at = clock::now();
         while !stop.is_stopped() {
-            let may_commit = !has_checkpoint || self.wait_for_rows(&producer, stop)?;
-            if !may_commit {
-                continue;
-            }
-
             match self.transaction(&producer, stop) {
-                Ok(true) => has_checkpoint = true,
+                Ok(true) => {
+                    self.wait_for_rows(&producer, stop)?;
+                    working_at = clock::now();
+                }
                 Ok(false) => break,
                 Err(TransactionFailure::Lost(cause)) => return Err(cause),
+                Err(TransactionFailure::Aborted(cause)) if clock::now() - working_at >= STALL_TIMEOUT => {
+                    return Err(ExportError::Stalled(cause.to_string()));
+                }
                 Err(TransactionFailure::Aborted(cause)) => {
                     self.partition_export.restart();
                     self.back_off(&cause, stop);
@@ -156,15 +150,13 @@ impl ExactlyOnce {
     /// Fences earlier producers with the same transactional ID. Returns `false` if the export is stopped
     /// first.
     fn fence(&self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
+        let began = clock::now();
         while !stop.is_stopped() {
             match producer.init_transactions(REQUEST_TIMEOUT) {
                 Ok(()) => return Ok(true),
                 Err(error) => match retry::classify_transaction_error(&error, false) {
                     RetryAction::Retry => {
-                        let text = format!("initializing transactions: {error}");
-                        self.partition_export
-                            .stats
-                            .record_error(&producer.context().take_error().unwrap_or(text));
+                        self.before_retry(producer, began, "initializing transactions", &error)?
                     }
                     // This producer has no epoch yet, so the error cannot mean that it was fenced.
                     _ => {
@@ -177,17 +169,36 @@ impl ExactlyOnce {
         Ok(false)
     }
 
-    /// Waits until rows are available. Returns `false` if the export is stopped first.
-    fn wait_for_rows(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
-        while !stop.is_stopped() {
+    /// Reports the error of an operation that can be retried, or fails if it has been tried for too long.
+    fn before_retry(
+        &self,
+        producer: &Producer,
+        began: Instant,
+        operation: &str,
+        error: &KafkaError,
+    ) -> Result<(), ExportError> {
+        producer.handle_events();
+        let text = producer.context().take_error().unwrap_or_else(|| format!("{operation}: {error}"));
+        if clock::now() - began >= STALL_TIMEOUT {
+            return Err(ExportError::Stalled(text));
+        }
+
+        self.partition_export.stats.record_error(&text);
+        Ok(())
+    }
+
+    /// Waits until rows are available, a checkpoint is due or the export is stopped.
+    fn wait_for_rows(&mut self, producer: &Producer, stop: &StopSignal) -> Result<(), ExportError> {
+        let checkpoint_due = clock::now() + IDLE_CHECKPOINT_INTERVAL;
+        while !stop.is_stopped() && clock::now() < checkpoint_due {
             self.partition_export.save_position_if_due(&self.caller, now_ms())?;
             if self.partition_export.wants_rows(&self.caller) {
-                return Ok(true);
+                break;
             }
             target::poll(producer, IDLE_POLL);
         }
 
-        Ok(false)
+        Ok(())
     }
 
     /// Atomically commits a batch of rows and its checkpoint. Returns `false` if the export is stopped before
@@ -298,8 +309,8 @@ impl ExactlyOnce {
                 return Err(self.handle_error(producer, began, "committing", error));
             }
 
-            let text = producer.context().take_error().unwrap_or_else(|| format!("committing: {error}"));
-            self.partition_export.stats.record_error(&text);
+            // The next producer's fencing settles a commit whose outcome is unknown.
+            self.before_retry(producer, began, "committing", &error).map_err(TransactionFailure::Lost)?;
         }
 
         Ok(false)

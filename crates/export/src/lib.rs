@@ -4,7 +4,7 @@
 //! In reading order:
 //! - `progress` and `retry` decide what to resend and when to give up. They perform no I/O.
 //! - `calls` and `partition_export` export one partition's rows. `dead_letters` handles rejected rows.
-//! - `target` and `topics` access the external cluster, and [`client_properties`] validates their settings.
+//! - `target` and `topics` access the external cluster.
 //! - `at_least_once` and `exactly_once` (with `checkpoint`) implement the two delivery guarantees.
 //! - `error`: the failures that interrupt an export. [`stats`]: the status shown to operators.
 //! - `lake` exports to Parquet files instead of Kafka.
@@ -16,7 +16,6 @@
 mod at_least_once;
 mod calls;
 mod checkpoint;
-pub mod client_properties;
 mod dead_letters;
 mod error;
 mod exactly_once;
@@ -59,7 +58,7 @@ pub fn check_features(export: &ExportConfig) -> Result<()> {
     match &export.to {
         Some(StorageLocation::Bucket(location)) => tollgate_backup::object_storage::check_features(location)
             .with_context(|| format!("export {}", export.name)),
-        _ => client_properties::check_features(&format!("export {}", export.name), &target::config(export)),
+        _ => target::connector(export).map(drop),
     }
 }
 
@@ -75,7 +74,7 @@ pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
             continue;
         }
 
-        target::check(export)?;
+        target::connector(export)?;
         for stream in export.streams(catalog)? {
             encoder(export, stream.def)?;
         }
@@ -162,17 +161,19 @@ impl Exports {
         all: Vec<Arc<PartitionExportStats>>,
         node: &SourceNode,
     ) -> Result<()> {
+        let connector = target::connector(export)?;
         match export.mode() {
             ExportMode::AtLeastOnce => self.spawn(export, node, move |export, caller, stop| {
                 let partitions = all.iter().map(|stats| partition_export(&caller.node, &export, stats));
                 let partitions = partitions.collect::<Result<_>>()?;
-                AtLeastOnce::new(export, caller, partitions).run(stop);
+                AtLeastOnce::new(export, connector.clone(), caller, partitions).run(stop);
                 Ok(())
             }),
             ExportMode::ExactlyOnce => all.into_iter().try_for_each(|stats| {
+                let connector = connector.clone();
                 self.spawn(export, node, move |export, caller, stop| {
                     let partition = partition_export(&caller.node, &export, &stats)?;
-                    ExactlyOnce::new(export, caller, partition).run(stop);
+                    ExactlyOnce::new(export, connector.clone(), caller, partition).run(stop);
                     Ok(())
                 })
             }),

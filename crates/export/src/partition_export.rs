@@ -9,7 +9,6 @@ use crate::{
     progress::{Failure, Progress},
     retry,
     stats::PartitionExportStats,
-    target::Producer,
 };
 use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
@@ -19,6 +18,7 @@ use rdkafka::{
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tollgate_config::export::ExportConfig;
 use tollgate_formats::Encoder;
+use tollgate_kafka_client::Producer;
 use tollgate_node::{background::Backoff, calls::stream_read::SliceRange};
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
 use tollgate_schema::row::{Layout, RowRef};

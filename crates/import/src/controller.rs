@@ -4,8 +4,9 @@
 use crate::{
     Import, ImportError, Warning,
     order::UNKNOWN_US,
+    outages::Outages,
     reader::{BATCH_RECORDS_MAX, Reader},
-    source::{Source, Topic},
+    source::{Lookup, Source, Topic},
 };
 use std::{
     sync::{
@@ -17,6 +18,7 @@ use std::{
 };
 use tokio::runtime::Runtime;
 use tollgate_config::import::Position;
+use tollgate_kafka_client::{ClientError, STALL_TIMEOUT};
 use tollgate_node::{background::Work, calls::system};
 use tollgate_procedures::builtin::imports::{ImportClockSet, ImportUpdate, PartitionOffset, StoredImport};
 use tollgate_rules::runtime::backlog;
@@ -24,6 +26,10 @@ use tollgate_services::status::imports::{ImportPartitionStatus, ImportState};
 use tollgate_sys::{clock, stop::StopSignal};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time for which a reader continues while no broker confirms the topic's identity. A client takes a few
+/// seconds to give up a broker that has stopped answering, and to ask another.
+const SILENCE_MAX: Duration = Duration::from_secs(12);
 
 /// The distance by which the stored clock may trail the import. Events expire up to this much later.
 const CLOCK_STEP_US: u64 = 10_000_000;
@@ -44,8 +50,9 @@ pub(crate) struct Controller {
     stored_clock_us: Option<i64>,
     /// The position at which the first run starts.
     start: Position,
-    /// The last known end of each partition.
-    ends: Vec<PartitionOffset>,
+    /// The ends of the partitions, as far as the last check found them.
+    ends: Lookup,
+    outages: Outages,
 }
 
 struct ReaderThread {
@@ -79,7 +86,8 @@ impl Controller {
             fatal: None,
             reader_error: None,
             stored_clock_us: None,
-            ends: Vec::new(),
+            ends: Lookup::default(),
+            outages: Outages::default(),
         }
     }
 
@@ -87,14 +95,14 @@ impl Controller {
     pub(crate) fn run(&mut self) -> Result<(), ImportError> {
         let _ = self.stop_reader();
 
-        let connect = || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            Ok::<_, ImportError>((runtime, Source::connect(&self.import.config)?))
-        };
-        let (runtime, source) =
-            connect().inspect_err(|error| self.set_state(ImportState::Waiting, Some(error.to_string())))?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut source = self.connect()?;
 
         while !self.stop.is_stopped() {
+            if self.reader.is_none() && source.silence() >= STALL_TIMEOUT {
+                source = self.connect()?;
+            }
+
             let next = clock::now() + INTERVAL;
             let stored = runtime.block_on(self.import.call(self.import.read()));
             match stored
@@ -111,6 +119,11 @@ impl Controller {
         // A reader must not outlive the leader epoch by the time that closing the client takes.
         let _ = self.stop_reader();
         Ok(())
+    }
+
+    fn connect(&self) -> Result<Source, ImportError> {
+        let source = Source::connect(&self.import.connector, &self.import.config);
+        source.inspect_err(|error| self.set_state(ImportState::Waiting, Some(error.to_string())))
     }
 
     fn tick(&mut self, runtime: &Runtime, source: &Source, stored: &StoredImport) {
@@ -130,28 +143,42 @@ impl Controller {
             self.start = Position::Time(started_us);
         }
 
-        if let Err(error) = &outcome {
-            // The reader must not continue on a topic whose identity cannot be confirmed.
-            let _ = self.stop_reader();
-            self.ends.clear();
-            if error.is_fatal() {
-                self.fatal = Some((stored.epoch, error.to_string()));
+        let mut monitoring = Ok(());
+        let mut failure = None;
+        match outcome {
+            Ok(topic) => {
+                monitoring = self.monitor(runtime, source, stored);
+                let partitions = Vec::from_iter(stored.offsets.iter().map(|offset| offset.partition));
+                self.ends = source.offsets(&topic, &partitions, Position::Latest);
+            }
+            Err(error @ ImportError::Client(ClientError::Unreachable(_)))
+                if self.reader.is_some() && source.silence() < SILENCE_MAX =>
+            {
+                self.ends = Lookup { offsets: Vec::new(), error: Some(error) };
+            }
+            Err(error) => {
+                // The reader must not continue on a topic whose identity cannot be confirmed.
+                let _ = self.stop_reader();
+                self.ends = Lookup::default();
+                if error.is_fatal() {
+                    self.fatal = Some((stored.epoch, error.to_string()));
+                }
+                failure = Some(error.to_string());
             }
         }
 
-        let monitoring = if outcome.is_ok() { self.monitor(runtime, source, stored) } else { Ok(()) };
+        self.outages.record(&stored.offsets, &self.ends.offsets, started_us);
+        *self.import.progress.outage_since_us.lock() = self.outages.since_us();
         self.check_timestamps();
         self.publish_progress(stored);
 
-        let error = outcome.err().map(|error| error.to_string()).or(self.reader_error.clone());
+        let hindrance = self.ends.error.as_ref().or(monitoring.as_ref().err()).map(ToString::to_string);
+        let error = failure.or(self.reader_error.clone());
         let (state, error) = match (&self.fatal, error) {
             (Some((_, error)), _) => (ImportState::Stopped, Some(error.clone())),
             (None, error) if stored.is_paused => (ImportState::Paused, error),
             (None, Some(error)) => (ImportState::Waiting, Some(error)),
-            (None, None) => (
-                ImportState::Running,
-                self.stalled_peer().or(monitoring.err().map(|error| error.to_string())),
-            ),
+            (None, None) => (ImportState::Running, self.stalled_peer().or(hindrance)),
         };
 
         let problems = Vec::from_iter(error.into_iter().chain(self.import.warnings.lock().values().cloned()));
@@ -192,14 +219,14 @@ impl Controller {
         runtime: &Runtime,
         source: &Source,
         stored: &StoredImport,
-    ) -> Result<(), ImportError> {
+    ) -> Result<Topic, ImportError> {
         let topic = source.describe(self.import.share()?)?;
         if let Some(identity) = &stored.topic {
             topic.check_identity(identity)?;
         }
 
-        let is_known = |partition: &i32| stored.offsets.iter().any(|offset| offset.partition == *partition);
-        let added = Vec::from_iter(topic.partitions.iter().copied().filter(|partition| !is_known(partition)));
+        let may_run = !stored.is_paused && self.fatal.is_none();
+        let added = if may_run { self.first_offsets(source, &topic, stored) } else { Vec::new() };
 
         if let Some(reader) = &self.reader {
             let is_current = reader.epoch == stored.epoch;
@@ -208,7 +235,7 @@ impl Controller {
                 if has_progressed || self.is_caught_up(stored) {
                     self.reader_error = None;
                 }
-                return Ok(());
+                return Ok(topic);
             }
 
             // The error of a fenced reader is the expected result of an operator's command.
@@ -218,14 +245,53 @@ impl Controller {
             }
         }
 
-        if stored.is_paused || self.fatal.is_some() {
-            return Ok(());
+        if may_run {
+            self.start_reader(runtime, stored, &topic, added)?;
         }
-        self.start_reader(runtime, source, stored, (topic, &added))
+        Ok(topic)
+    }
+
+    /// Returns the offsets to store for the partitions that have none yet.
+    fn first_offsets(&self, source: &Source, topic: &Topic, stored: &StoredImport) -> Vec<PartitionOffset> {
+        let beginning = |partition, starts_at_us| PartitionOffset {
+            partition,
+            next_offset: 0,
+            leader_epoch: None,
+            starts_at_us,
+        };
+
+        // A partition whose leader is down keeps the start, so that the others need not wait for it.
+        if stored.topic.is_none() {
+            let start_us = match self.start {
+                Position::Earliest => 0,
+                Position::Latest => clock::wall_us(),
+                Position::Time(time_us) => time_us,
+            };
+            let found = source.offsets(topic, &topic.partitions, self.start).offsets;
+            let offset = |partition: &i32| {
+                let offset = found.iter().find(|offset| offset.partition == *partition);
+                offset.cloned().unwrap_or_else(|| beginning(*partition, Some(start_us)))
+            };
+            return topic.partitions.iter().map(offset).collect();
+        }
+
+        let waiting = stored.offsets.iter().filter(|offset| offset.starts_at_us.is_some());
+        let start_us =
+            waiting.clone().find_map(|offset| offset.starts_at_us).filter(|start_us| *start_us > 0);
+        let waiting = Vec::from_iter(waiting.map(|offset| offset.partition));
+        let found = source.offsets(topic, &waiting, start_us.map_or(Position::Earliest, Position::Time));
+
+        // A partition that was added later is new as a whole. If retention has already deleted some of it,
+        // the reader reports that.
+        let is_new = |partition: &&i32| stored.offsets.iter().all(|offset| offset.partition != **partition);
+        let added = topic.partitions.iter().filter(is_new).map(|partition| beginning(*partition, None));
+        added.chain(found.offsets).collect()
     }
 
     fn is_caught_up(&self, stored: &StoredImport) -> bool {
-        !self.ends.is_empty() && self.ends == stored.offsets
+        let position = |offset: &PartitionOffset| (offset.partition, offset.next_offset);
+        let ends = &self.ends.offsets;
+        !ends.is_empty() && ends.iter().map(position).eq(stored.offsets.iter().map(position))
     }
 
     fn handle_reader_error(&mut self, error: ImportError) -> Result<(), ImportError> {
@@ -245,23 +311,17 @@ impl Controller {
     fn start_reader(
         &mut self,
         runtime: &Runtime,
-        source: &Source,
         stored: &StoredImport,
-        (topic, added): (Topic, &[i32]),
+        topic: &Topic,
+        offsets: Vec<PartitionOffset>,
     ) -> Result<(), ImportError> {
-        // A partition that was added later is new as a whole. If retention has already deleted some of it,
-        // the reader reports that.
-        let offsets = match stored.topic {
-            None => source.offsets(added, self.start)?,
-            Some(_) => added.iter().map(|&partition| PartitionOffset { partition, next_offset: 0 }).collect(),
-        };
         if stored.topic.is_none() {
             self.store_clock(runtime, UNKNOWN_US)?;
         }
 
         let update = ImportUpdate {
             expected_epoch: Some(stored.epoch),
-            topic: Some(stored.topic.clone().unwrap_or(topic.identity)),
+            topic: Some(stored.topic.clone().unwrap_or_else(|| topic.identity.clone())),
             offsets,
             ..self.import.update()
         };
@@ -272,6 +332,9 @@ impl Controller {
         let batch_records_max = std::mem::replace(&mut self.batch_records_max, BATCH_RECORDS_MAX);
         let reader = Reader::new(self.import.clone(), begun, batch_records_max)?;
         let records_before = self.import.records.load(Relaxed);
+
+        self.outages.clear();
+        *self.import.progress.outage_since_us.lock() = None;
 
         let should_stop = Arc::new(AtomicBool::new(false));
         let signal = should_stop.clone();
@@ -307,14 +370,10 @@ impl Controller {
             self.store_clock(runtime, clock_us)?;
         }
 
-        let reported = self.reports.attempt(|| {
+        self.reports.attempt(|| {
             source.report(&stored.offsets);
             source.report_error().map_or(Ok(()), Err)
-        });
-
-        let partitions = Vec::from_iter(stored.offsets.iter().map(|offset| offset.partition));
-        self.ends = source.offsets(&partitions, Position::Latest)?;
-        reported
+        })
     }
 
     /// Keeps events from expiring by a time that is later than `clock_us`, if this import adds events.
@@ -331,8 +390,8 @@ impl Controller {
     }
 
     fn publish_progress(&self, stored: &StoredImport) {
-        let partition = |&PartitionOffset { partition, next_offset }| {
-            let end = self.ends.iter().find(|end| end.partition == partition);
+        let partition = |&PartitionOffset { partition, next_offset, .. }| {
+            let end = self.ends.offsets.iter().find(|end| end.partition == partition);
             // The end of a truncated partition says nothing about the records that remain.
             let end = end.filter(|end| self.fatal.is_none() || end.next_offset >= next_offset);
             ImportPartitionStatus { partition, next_offset, end_offset: end.map(|end| end.next_offset) }
@@ -369,6 +428,7 @@ impl Controller {
         match state {
             ImportState::Stopped => self.work.stopped(reason),
             ImportState::Waiting => _ = self.work.failed(reason),
+            ImportState::Running if self.ends.error.is_some() => _ = self.work.failed(reason),
             ImportState::Starting | ImportState::Running | ImportState::Paused => self.work.succeeded(),
         }
 

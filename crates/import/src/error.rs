@@ -2,6 +2,7 @@
 
 use rdkafka::error::KafkaError;
 use tollgate_formats::FormatError;
+use tollgate_kafka_client::ClientError;
 use tollgate_node::calls::{CallError, router::AdmissionError};
 use tollgate_services::{
     records::{DecoderError, NoTokenKey},
@@ -24,6 +25,10 @@ pub enum ImportError {
 
     #[error("cannot {operation}: {reason}")]
     Kafka { operation: &'static str, reason: String },
+    #[error(transparent)]
+    Client(ClientError),
+    #[error("partitions {partitions:?} are unavailable: {reason}")]
+    Unavailable { partitions: Vec<i32>, reason: String },
     #[error("topic {0} does not exist; create it, or correct `topic`")]
     NoTopic(String),
     #[error("{0}; deploy it, or correct the [[import]] section")]
@@ -76,6 +81,15 @@ impl ImportError {
 
     pub(crate) fn kafka(operation: &'static str) -> impl Fn(KafkaError) -> ImportError {
         move |error| ImportError::Kafka { operation, reason: error.to_string() }
+    }
+}
+
+impl From<ClientError> for ImportError {
+    fn from(error: ClientError) -> ImportError {
+        match error {
+            ClientError::NoTopic(topic) => ImportError::NoTopic(topic),
+            error => ImportError::Client(error),
+        }
     }
 }
 

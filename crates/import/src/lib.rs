@@ -10,14 +10,14 @@
 //! - `order` keeps related imports in time order.
 //! - `target` converts records to calls.
 //! - `cell` restricts an import to the keys of a cell.
-//! - `source` and `native` access the external cluster.
+//! - `source` accesses the external cluster, and `outages` tracks the partitions that it cannot reach.
 
 mod cell;
 mod controller;
 mod error;
 mod merge;
-mod native;
 mod order;
+mod outages;
 mod reader;
 mod source;
 mod target;
@@ -39,6 +39,7 @@ use std::{
     time::Instant,
 };
 use tollgate_config::import::{ImportConfig, Position};
+use tollgate_kafka_client::Connector;
 use tollgate_node::{
     background::{Supervisor, WorkKind},
     calls::{
@@ -54,6 +55,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_services::{
+    records,
     rules::import_clocks::ImportClocks,
     schema_registry::Schemas,
     status::imports::{ImportState, ImportStatus, ImportStatusSource},
@@ -67,9 +69,8 @@ use tollgate_sys::stop::StopSignal;
 ///
 /// Returns an error that names the import and the invalid key.
 pub fn check(import: &ImportConfig) -> Result<()> {
-    let owner = format!("import {}", import.name);
-    target::options(import).with_context(|| format!("{owner}: options"))?;
-    tollgate_export::client_properties::check(&owner, &source::config(import))
+    records::import_options(import).with_context(|| format!("import {}: options", import.name))?;
+    source::connector(import).map(drop)
 }
 
 /// The configured imports of a node.
@@ -110,6 +111,7 @@ enum Warning {
 /// The state that the threads of one import share.
 struct Import {
     config: ImportConfig,
+    connector: Connector,
     router: Arc<CallRouter>,
     schemas: Arc<Schemas>,
     clocks: Arc<ImportClocks>,
@@ -150,12 +152,17 @@ impl Import {
 }
 
 impl Imports {
+    /// Creates the imports without starting them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the properties of one are invalid.
     pub fn new(
         configured: &[ImportConfig],
         router: &Arc<CallRouter>,
         schemas: &Arc<Schemas>,
         clocks: &Arc<ImportClocks>,
-    ) -> Imports {
+    ) -> Result<Imports> {
         let all = Vec::from_iter(configured.iter().map(|config| (config, Arc::default())));
         let import = |(config, progress): &(&ImportConfig, Arc<Progress>)| {
             let status = ImportStatus {
@@ -165,7 +172,8 @@ impl Imports {
                 ..ImportStatus::default()
             };
 
-            Arc::new(Import {
+            Ok(Arc::new(Import {
+                connector: source::connector(config)?,
                 config: cell::configure(config, router.ring().cell()),
                 router: router.clone(),
                 schemas: schemas.clone(),
@@ -176,10 +184,11 @@ impl Imports {
                 warnings: Mutex::default(),
                 progress: progress.clone(),
                 peers: Peers::new(config, &all),
-            })
+            }))
         };
 
-        Imports { all: all.iter().map(import).collect(), router: router.clone(), running: Mutex::default() }
+        let all = all.iter().map(import).collect::<Result<_>>()?;
+        Ok(Imports { all, router: router.clone(), running: Mutex::default() })
     }
 
     /// Starts the imports. Call this when the node has become the leader.
@@ -241,7 +250,7 @@ impl Imports {
 
         let blocking = import.clone();
         let resolve = move || {
-            let source = Source::connect(&blocking.config)?;
+            let source = Source::connect(&blocking.connector, &blocking.config)?;
             let topic = source.describe(blocking.share()?)?;
             if !matches!(seek, Seek::All(_)) {
                 topic.check_identity(stored.topic.as_ref().ok_or(ImportError::NotStarted)?)?;

@@ -64,6 +64,8 @@ pub(crate) struct Progress {
     /// The time before which all records have been applied, or [`UNKNOWN_US`].
     pub(crate) clock_us: AtomicI64,
     pub(crate) is_running: AtomicBool,
+    /// The time from which an unreachable partition may have records, if there is one.
+    pub(crate) outage_since_us: Mutex<Option<i64>>,
     /// The thread to wake when a peer has advanced.
     pub(crate) reader: Mutex<Option<Thread>>,
 }

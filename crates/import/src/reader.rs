@@ -6,14 +6,13 @@
 use crate::{
     Import, ImportError, Warning,
     merge::{Merge, Polled},
-    native,
     order::Lateness,
-    source::{self, Errors},
+    source,
     target::{HOME, Target},
 };
 use rdkafka::{
-    Message, Offset, TopicPartitionList,
-    consumer::{BaseConsumer, Consumer, base_consumer::PartitionQueue},
+    Message,
+    consumer::{Consumer as _, base_consumer::PartitionQueue},
     error::{KafkaError, RDKafkaErrorCode as Code},
     message::BorrowedMessage,
 };
@@ -32,6 +31,7 @@ use tollgate_engine::{
     ingest_batch::{IngestCall, IngestHeader, IngestWriter},
 };
 use tollgate_formats::topic_identity::{dead_letters_of, declared_id, number_of};
+use tollgate_kafka_client::{Client as _, Consumer, Events, REQUEST_TIMEOUT, records};
 use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn};
 use tollgate_procedures::{
     builtin::imports::{self, ImportAdvance, PartitionOffset, StoredImport},
@@ -70,7 +70,7 @@ pub(crate) struct Reader {
     batches: i64,
     batch_records_max: usize,
     /// The next offset of each partition, as of the last submitted batch.
-    offsets: BTreeMap<i32, i64>,
+    offsets: BTreeMap<i32, PartitionOffset>,
     /// For each partition and offset at which an open transaction hides further records, the time in
     /// milliseconds before which none of them had arrived.
     open_transactions: BTreeMap<(i32, i64), i64>,
@@ -99,13 +99,13 @@ impl Reader {
             newest_ms: 0,
             lists_complete_us: i64::MAX,
             batch_records_max,
-            offsets: stored.offsets.iter().map(|offset| (offset.partition, offset.next_offset)).collect(),
+            offsets: stored.offsets.into_iter().map(|offset| (offset.partition, offset)).collect(),
         })
     }
 
     /// Applies records until `should_stop` is set and the thread is unparked.
     pub(crate) fn run(mut self, should_stop: &AtomicBool) -> Result<(), ImportError> {
-        let consumer = Arc::new(source::consumer(&self.import.config)?);
+        let consumer = Arc::new(source::consumer(&self.import.connector, &self.import.config)?);
         let partitions = Vec::from_iter(self.offsets.keys().copied());
         let queues = self.assign(&consumer)?;
         let mut merge = Merge::new(queues.len());
@@ -114,10 +114,8 @@ impl Reader {
         *self.import.progress.reader.lock() = Some(thread::current());
 
         while !should_stop.load(Relaxed) {
-            // The controller reports connection errors. A record here would bypass the merge.
-            while let Some(event) = consumer.poll(Duration::ZERO) {
-                assert!(event.is_err(), "each partition has its own queue");
-            }
+            // The controller reports connection errors.
+            consumer.handle_events();
 
             let now_ms = clock::wall_us() / 1000;
             let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
@@ -221,7 +219,13 @@ impl Reader {
 
     /// Returns the time before which all records have been applied.
     fn clock_ms<R>(&self, merge: &Merge<R>, now_ms: i64) -> i64 {
-        self.open_transactions.values().copied().fold(merge.clock_ms(now_ms), i64::min)
+        merge.clock_ms(now_ms).min(self.hidden_since_ms().unwrap_or(i64::MAX))
+    }
+
+    /// Returns the time from which a partition may have records although it seems to be at its end.
+    fn hidden_since_ms(&self) -> Option<i64> {
+        let outage_ms = self.import.progress.outage_since_us.lock().map(|since_us| since_us / 1000);
+        self.open_transactions.values().copied().chain(outage_ms).min()
     }
 
     /// Lets the timers fire that this import has reached, and returns the latest timestamp that they allow.
@@ -237,7 +241,7 @@ impl Reader {
         let limit_us = self.import.clocks.advance(&self.import.config.name, clock_ms * 1000, &registry);
 
         // A partition that holds back the clock, and so the timers, must not also stop the other partitions.
-        let is_held_back = !self.open_transactions.is_empty() || merge.has_straggler(now_ms);
+        let is_held_back = self.hidden_since_ms().is_some() || merge.has_straggler(now_ms);
         if is_held_back { i64::MAX } else { limit_us / 1000 }
     }
 
@@ -251,33 +255,35 @@ impl Reader {
     }
 
     /// Starts fetching, and returns a queue for each partition that unparks this thread when it fills.
-    fn assign(
-        &self,
-        consumer: &Arc<BaseConsumer<Errors>>,
-    ) -> Result<Vec<PartitionQueue<Errors>>, ImportError> {
+    fn assign(&self, consumer: &Arc<Consumer>) -> Result<Vec<PartitionQueue<Events>>, ImportError> {
         let failed = ImportError::kafka("assign the partitions");
         let topic = &self.import.config.topic;
-        let mut assignment = TopicPartitionList::new();
         let mut queues = Vec::new();
 
         // The queues are split off first, so that no record can arrive in the common one.
-        for (&partition, &offset) in &self.offsets {
+        for &partition in self.offsets.keys() {
             let queue = consumer.split_partition_queue(topic, partition);
             let mut queue = queue.ok_or(ImportError::UnknownPartition(partition))?;
             let reader = thread::current();
             queue.set_nonempty_callback(move || reader.unpark());
-
             queues.push(queue);
-            assignment.add_partition_offset(topic, partition, Offset::Offset(offset)).map_err(&failed)?;
         }
 
-        consumer.assign(&assignment).map_err(failed)?;
+        let assignment = source::to_list(topic, self.offsets.values()).map_err(&failed)?;
+        consumer.assign(&assignment).map_err(&failed)?;
+
+        // Only a seek reliably makes librdkafka check the leader epochs. It discards what was fetched before.
+        if assignment.count() > 0 {
+            let sought = consumer.seek_partitions(assignment, REQUEST_TIMEOUT).map_err(&failed)?;
+            source::from_list(&sought).map_err(failed)?;
+        }
+
         Ok(queues)
     }
 
     fn poll<'q>(
         &self,
-        queue: &'q PartitionQueue<Errors>,
+        queue: &'q PartitionQueue<Events>,
         partition: i32,
         now_ms: i64,
     ) -> Result<Polled<BorrowedMessage<'q>>, ImportError> {
@@ -290,7 +296,7 @@ impl Reader {
             Some(Err(KafkaError::PartitionEOF(_))) => Ok(Polled::End),
             Some(Err(error)) => Err(match error.rdkafka_error_code() {
                 Some(Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation) => {
-                    ImportError::OffsetLost { partition, offset: self.offsets[&partition] }
+                    ImportError::OffsetLost { partition, offset: self.offsets[&partition].next_offset }
                 }
                 // librdkafka would continue after a batch that it cannot read, and so skip it.
                 _ => ImportError::kafka("fetch records")(error),
@@ -346,8 +352,8 @@ impl Reader {
         let mut calls = SystemCalls::new(&import.router);
         let mut handles = Vec::new();
         for batch in batches {
-            let offsets = batch.iter().map(|(message, _)| (message.partition(), message.offset() + 1));
-            let advance = self.advance(offsets.collect());
+            let last = BTreeMap::from_iter(batch.iter().map(|(message, _)| (message.partition(), message)));
+            let advance = self.advance(last.into_values().map(offset_after).collect());
             let encoded = self.encode(&advance, batch)?;
             handles.push(calls.add_ingest_batch(self.target.procedure, call::Target::All, &encoded)?);
         }
@@ -370,19 +376,12 @@ impl Reader {
     }
 
     /// Returns the call that begins the next batch, after which the partitions are at `offsets`.
-    fn advance(&mut self, offsets: BTreeMap<i32, i64>) -> ImportAdvance {
+    fn advance(&mut self, offsets: Vec<PartitionOffset>) -> ImportAdvance {
         let batch = self.batches;
         self.batches += 1;
-        self.offsets.extend(&offsets);
+        self.offsets.extend(offsets.iter().map(|offset| (offset.partition, offset.clone())));
 
-        let offsets =
-            offsets.into_iter().map(|(partition, next_offset)| PartitionOffset { partition, next_offset });
-        ImportAdvance {
-            name: self.import.config.name.clone(),
-            epoch: self.epoch,
-            batch,
-            offsets: offsets.collect(),
-        }
+        ImportAdvance { name: self.import.config.name.clone(), epoch: self.epoch, batch, offsets }
     }
 
     /// Converts records to an ingest batch, fetching their schemas as needed.
@@ -396,7 +395,6 @@ impl Reader {
             part: message.partition(),
             offset: message.offset(),
             timestamp_ms: *timestamp_ms,
-            is_imported: true,
             key: message.key(),
             value: message.payload(),
             headers,
@@ -446,7 +444,6 @@ impl Reader {
             part: 0,
             offset: 0,
             timestamp_ms: 0,
-            is_imported: true,
             key: None,
             value: None,
             headers: &[],
@@ -458,11 +455,11 @@ impl Reader {
 
     /// Notes which of the `finished` partitions end only because a producer has yet to commit or abort. The
     /// clock must not pass the records behind its transaction.
-    fn find_open_transactions(&mut self, consumer: &BaseConsumer<Errors>, finished: &[i32], now_ms: i64) {
+    fn find_open_transactions(&mut self, consumer: &Consumer, finished: &[i32], now_ms: i64) {
         let previous_check_ms = now_ms - 2 * IDLE_INTERVAL.as_millis() as i64;
         let open = finished.iter().filter_map(|&partition| {
-            let offset = self.offsets[&partition];
-            let end = native::high_watermark(consumer.client(), &self.import.config.topic, partition)?;
+            let offset = self.offsets[&partition].next_offset;
+            let end = records::high_watermark(consumer, &self.import.config.topic, partition)?;
             let since_ms = self.open_transactions.get(&(partition, offset)).copied();
             (end > offset).then_some(((partition, offset), since_ms.unwrap_or(previous_check_ms)))
         });
@@ -471,15 +468,13 @@ impl Reader {
 
     /// Moves the `finished` partitions past their trailing transaction markers and aborted records. Their lag
     /// would otherwise never reach zero, and retention could delete the stored offset.
-    fn skip_markers(&mut self, consumer: &BaseConsumer<Errors>, finished: &[i32]) -> Result<(), ImportError> {
-        let positions = consumer.position().map_err(ImportError::kafka("read the position"))?;
-        let moved = finished.iter().filter_map(|&partition| {
-            let position =
-                positions.find_partition(&self.import.config.topic, partition)?.offset().to_raw()?;
-            (position > self.offsets[&partition]).then_some((partition, position))
+    fn skip_markers(&mut self, consumer: &Consumer, finished: &[i32]) -> Result<(), ImportError> {
+        let positions = consumer.position().and_then(|positions| source::from_list(&positions));
+        let mut moved = positions.map_err(ImportError::kafka("read the position"))?;
+        moved.retain(|PartitionOffset { partition, next_offset, .. }| {
+            finished.contains(partition) && *next_offset > self.offsets[partition].next_offset
         });
 
-        let moved = BTreeMap::from_iter(moved);
         if !moved.is_empty() {
             let advance = self.advance(moved);
             self.runtime.block_on(self.import.call(advance))?;
@@ -489,10 +484,19 @@ impl Reader {
     }
 }
 
+fn offset_after(message: &BorrowedMessage<'_>) -> PartitionOffset {
+    PartitionOffset {
+        partition: message.partition(),
+        next_offset: message.offset() + 1,
+        leader_epoch: records::leader_epoch(message),
+        starts_at_us: None,
+    }
+}
+
 fn encode_headers(message: &BorrowedMessage<'_>) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut remaining = HEADERS_MAX;
-    native::visit_headers(message, |name, value| {
+    records::visit_headers(message, |name, value| {
         if remaining > 0 {
             encode_header(&mut encoded, name.as_bytes(), value);
             remaining -= 1;

@@ -1,22 +1,21 @@
 //! Access to the external cluster, other than fetching records: metadata, offsets and the consumer group.
 
-use crate::{ImportError, Seek, cell::Share, native::describe};
+use crate::{ImportError, Seek, cell::Share};
 use parking_lot::Mutex;
 use rdkafka::{
-    ClientConfig, ClientContext, Offset, TopicPartitionList,
-    config::RDKafkaLogLevel,
-    consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext},
+    Offset, TopicPartitionList,
+    consumer::{CommitMode, Consumer as _},
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
 use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
 };
 use tollgate_config::import::{ImportConfig, Position};
+use tollgate_kafka_client::{Client as _, ClientError, Connector, Consumer, REQUEST_TIMEOUT, admin, records};
 use tollgate_procedures::builtin::imports::{PartitionOffset, SourceTopic};
-
-/// Timeout for a request. It is short because shutdown waits for running requests.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+use tollgate_sys::clock;
 
 /// The librdkafka properties that an import sets unless the user does.
 const DEFAULTS: [(&str, &str); 7] = [
@@ -32,54 +31,53 @@ const DEFAULTS: [(&str, &str); 7] = [
     ("session.timeout.ms", "3000"),
 ];
 
-/// Returns the configuration of an import's clients.
-pub(crate) fn config(import: &ImportConfig) -> ClientConfig {
-    let mut config = ClientConfig::new();
-    config.set("client.id", format!("tollgate-{}", import.name));
-
-    let given = import.properties.iter().map(|(property, value)| (property.as_str(), value.as_str()));
-    for (property, value) in DEFAULTS.into_iter().chain(given) {
-        config.set(property, value);
-    }
-
-    config.set("bootstrap.servers", &import.brokers).set("group.id", import.group());
-    config.set("enable.auto.commit", "false").set("enable.auto.offset.store", "false");
-    config.set("auto.offset.reset", "error").set("isolation.level", "read_committed");
-    config.set("enable.partition.eof", "true").set("allow.auto.create.topics", "false");
-    config
+/// Validates the import's properties. The error names the invalid one.
+pub(crate) fn connector(import: &ImportConfig) -> anyhow::Result<Connector> {
+    let owner = format!("import {}", import.name);
+    let connector = Connector::new(&owner, &import.brokers, &import.properties, &import.token_command)?;
+    Ok(connector
+        .with_defaults(&DEFAULTS)
+        .with_defaults(&[("client.id", &format!("tollgate-{}", import.name))]))
 }
 
-/// The errors that librdkafka reports outside of any request.
-#[derive(Default)]
-pub(crate) struct Errors {
-    connection: Mutex<Option<String>>,
-    commit: Mutex<Option<KafkaError>>,
-    /// The number of log messages handled.
-    logged: AtomicU64,
+pub(crate) fn consumer(connector: &Connector, import: &ImportConfig) -> Result<Consumer, ClientError> {
+    connector.consumer(&[
+        ("group.id", &import.group()),
+        ("enable.auto.commit", "false"),
+        ("enable.auto.offset.store", "false"),
+        ("auto.offset.reset", "error"),
+        ("isolation.level", "read_committed"),
+        ("enable.partition.eof", "true"),
+    ])
 }
 
-impl ClientContext for Errors {
-    fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
-        tracing::debug!(target: "librdkafka", facility, "{message}");
-        self.logged.fetch_add(1, Relaxed);
+/// Converts offsets to a list for librdkafka. It omits those that have yet to be looked up.
+pub(crate) fn to_list<'o>(
+    topic: &str,
+    offsets: impl IntoIterator<Item = &'o PartitionOffset>,
+) -> KafkaResult<TopicPartitionList> {
+    let known = Vec::from_iter(offsets.into_iter().filter(|offset| offset.starts_at_us.is_none()));
+    let mut list = TopicPartitionList::new();
+    for offset in &known {
+        list.add_partition_offset(topic, offset.partition, Offset::Offset(offset.next_offset))?;
     }
 
-    fn error(&self, error: KafkaError, reason: &str) {
-        // This one follows the error of each broker, and would hide its cause.
-        if error.rdkafka_error_code() != Some(Code::AllBrokersDown) {
-            *self.connection.lock() = Some(reason.to_string());
+    records::set_leader_epochs(&mut list, known.iter().map(|offset| offset.leader_epoch));
+    Ok(list)
+}
+
+/// Returns the offsets in a list from librdkafka, without the partitions that have none.
+pub(crate) fn from_list(list: &TopicPartitionList) -> KafkaResult<Vec<PartitionOffset>> {
+    let mut offsets = Vec::new();
+    for (element, leader_epoch) in list.elements().iter().zip(records::leader_epochs(list)) {
+        element.error()?;
+        if let Offset::Offset(next_offset) = element.offset() {
+            let partition = element.partition();
+            offsets.push(PartitionOffset { partition, next_offset, leader_epoch, starts_at_us: None });
         }
     }
-}
 
-impl ConsumerContext for Errors {
-    fn commit_callback(&self, result: KafkaResult<()>, _: &TopicPartitionList) {
-        *self.commit.lock() = result.err();
-    }
-}
-
-pub(crate) fn consumer(import: &ImportConfig) -> Result<BaseConsumer<Errors>, ImportError> {
-    config(import).create_with_context(Errors::default()).map_err(ImportError::kafka("create a Kafka client"))
+    Ok(offsets)
 }
 
 /// The current definition of a topic.
@@ -87,6 +85,8 @@ pub(crate) struct Topic {
     pub(crate) identity: SourceTopic,
     /// The partitions to consume.
     pub(crate) partitions: Vec<i32>,
+    /// The ID of each partition's leader, if it has one.
+    leaders: Vec<Option<i32>>,
 }
 
 impl Topic {
@@ -102,59 +102,90 @@ impl Topic {
     }
 }
 
+/// The result of looking up offsets.
+#[derive(Default)]
+pub(crate) struct Lookup {
+    /// The offsets from the leaders that answered, in partition order.
+    pub(crate) offsets: Vec<PartitionOffset>,
+    /// The reason that the others are missing.
+    pub(crate) error: Option<ImportError>,
+}
+
+impl Lookup {
+    fn complete(self) -> Result<Vec<PartitionOffset>, ImportError> {
+        self.error.map_or(Ok(self.offsets), Err)
+    }
+}
+
 /// A client that fetches no records, so that its requests do not wait behind fetches.
 pub(crate) struct Source {
-    client: BaseConsumer<Errors>,
+    client: Consumer,
     topic: String,
+    /// The time at which a broker last described the topic, or else the client was created.
+    answered: Mutex<Instant>,
 }
 
 impl Source {
-    pub(crate) fn connect(import: &ImportConfig) -> Result<Source, ImportError> {
-        Ok(Source { client: consumer(import)?, topic: import.topic.clone() })
+    pub(crate) fn connect(connector: &Connector, import: &ImportConfig) -> Result<Source, ImportError> {
+        let client = consumer(connector, import)?;
+        Ok(Source { client, topic: import.topic.clone(), answered: Mutex::new(clock::now()) })
+    }
+
+    /// Returns the time for which the topic could not be described.
+    pub(crate) fn silence(&self) -> Duration {
+        clock::now() - *self.answered.lock()
     }
 
     pub(crate) fn describe(&self, share: Share<'_>) -> Result<Topic, ImportError> {
-        let described = describe(self.client.client(), &self.topic, REQUEST_TIMEOUT);
-        self.handle_events();
+        let metadata = self.client.topic(&self.topic)?;
+        let id = admin::topic_id(&self.client, &metadata)?;
+        *self.answered.lock() = clock::now();
 
-        let cause = &self.client.context().connection;
-        let (id, count) = described.map_err(|code| match code {
-            Code::UnknownTopicOrPartition => ImportError::NoTopic(self.topic.clone()),
-            Code::OperationTimedOut | Code::BrokerTransportFailure => {
-                let reason = cause.lock().clone().unwrap_or_else(|| code.to_string());
-                ImportError::Kafka { operation: "reach the brokers", reason }
-            }
-            code => ImportError::Kafka { operation: "describe the topic", reason: code.to_string() },
-        })?;
-
-        cause.lock().take();
-        let partitions = share.partitions(&self.topic, count)?;
-        Ok(Topic { identity: SourceTopic { name: self.topic.clone(), id }, partitions })
+        let partitions = share.partitions(&self.topic, metadata.leaders.len() as i32)?;
+        Ok(Topic {
+            identity: SourceTopic { name: self.topic.clone(), id },
+            partitions,
+            leaders: metadata.leaders,
+        })
     }
 
-    /// Runs the callbacks of [`Errors`].
-    fn handle_events(&self) {
-        // A poll also returns nothing after some kinds of event, so a single empty result proves little.
-        const EMPTY_POLLS_MAX: usize = 8;
+    /// Looks up a position in the given partitions. Each leader is asked separately and at the same time, so
+    /// that one that is down affects no other.
+    pub(crate) fn offsets(&self, topic: &Topic, partitions: &[i32], position: Position) -> Lookup {
+        let mut by_leader: BTreeMap<Option<i32>, Vec<i32>> = BTreeMap::new();
+        for &partition in partitions {
+            let leader = topic.leaders.get(partition as usize).copied().flatten();
+            by_leader.entry(leader).or_default().push(partition);
+        }
 
-        // Any number of log messages can precede an error, so they do not count as empty results.
-        let logged = &self.client.context().logged;
-        let mut empty_polls = 0;
-        while empty_polls < EMPTY_POLLS_MAX {
-            let logged_before = logged.load(Relaxed);
-            if self.client.poll(Duration::ZERO).is_none() && logged.load(Relaxed) == logged_before {
-                empty_polls += 1;
+        let ask = |leader: Option<i32>, led: &[i32]| match leader {
+            Some(id) => {
+                self.ask_leader(led, position).map_err(|error| format!("broker {id} fails ({error})"))
+            }
+            None => Err("there is no leader".to_string()),
+        };
+        let answers = thread::scope(|scope| {
+            let requests = by_leader.iter().map(|(leader, led)| scope.spawn(move || ask(*leader, led)));
+            let requests = Vec::from_iter(requests);
+            Vec::from_iter(
+                requests.into_iter().map(|request| request.join().expect("a lookup does not panic")),
+            )
+        });
+
+        let mut lookup = Lookup::default();
+        for (partitions, answer) in by_leader.into_values().zip(answers) {
+            match answer {
+                Ok(offsets) => lookup.offsets.extend(offsets),
+                Err(reason) => lookup.error = Some(ImportError::Unavailable { partitions, reason }),
             }
         }
+
+        lookup.offsets.sort_by_key(|offset| offset.partition);
+        lookup
     }
 
-    /// Returns the offsets of a position in the given partitions.
-    pub(crate) fn offsets(
-        &self,
-        partitions: &[i32],
-        position: Position,
-    ) -> Result<Vec<PartitionOffset>, ImportError> {
-        let failed = ImportError::kafka("look up offsets");
+    /// Looks up a position in partitions that have the same leader.
+    fn ask_leader(&self, partitions: &[i32], position: Position) -> KafkaResult<Vec<PartitionOffset>> {
         let wanted = match position {
             Position::Earliest => Offset::Beginning,
             Position::Latest => Offset::End,
@@ -163,68 +194,63 @@ impl Source {
 
         // Read the ends first, so that a record that arrives in between is not skipped.
         let ends = match position {
-            Position::Time(_) => self.offsets(partitions, Position::Latest)?,
+            Position::Time(_) => self.ask_leader(partitions, Position::Latest)?,
             _ => Vec::new(),
         };
 
         let mut request = TopicPartitionList::new();
         for &partition in partitions {
-            request.add_partition_offset(&self.topic, partition, wanted).map_err(&failed)?;
+            request.add_partition_offset(&self.topic, partition, wanted)?;
         }
-        let response = self.client.offsets_for_times(request, REQUEST_TIMEOUT).map_err(&failed)?;
+        let found = from_list(&self.client.offsets_for_times(request, REQUEST_TIMEOUT)?)?;
 
-        let offset = |found: &rdkafka::topic_partition_list::TopicPartitionListElem<'_>| {
-            found.error().map_err(&failed)?;
-            let partition = found.partition();
-            match found.offset() {
-                Offset::Offset(next_offset) => Ok(PartitionOffset { partition, next_offset }),
-                // No record is that recent.
-                _ => {
-                    let end = ends.iter().find(|end| end.partition == partition).cloned();
-                    end.ok_or_else(|| failed(KafkaError::OffsetFetch(Code::NoOffset)))
-                }
-            }
+        // The end applies if no record is that recent.
+        let offset = |partition: &i32| {
+            let offset = found.iter().chain(&ends).find(|offset| offset.partition == *partition);
+            offset.cloned().ok_or(KafkaError::OffsetFetch(Code::NoOffset))
         };
-        response.elements().iter().map(offset).collect()
+        partitions.iter().map(offset).collect()
     }
 
     /// Returns the offsets to which `seek` moves an import.
     pub(crate) fn resolve(&self, topic: &Topic, seek: Seek) -> Result<Vec<PartitionOffset>, ImportError> {
         match seek {
-            Seek::All(position) => self.offsets(&topic.partitions, position),
+            Seek::All(position) => self.offsets(topic, &topic.partitions, position).complete(),
             Seek::Partition(partition, _) | Seek::Offset { partition, .. }
                 if !topic.partitions.contains(&partition) =>
             {
                 Err(ImportError::UnknownPartition(partition))
             }
-            Seek::Partition(partition, position) => self.offsets(&[partition], position),
+            Seek::Partition(partition, position) => self.offsets(topic, &[partition], position).complete(),
             Seek::Offset { partition, offset } => {
-                let first = self.offsets(&[partition], Position::Earliest)?[0].next_offset;
-                let end = self.offsets(&[partition], Position::Latest)?[0].next_offset;
-                if !(first..=end).contains(&offset) {
-                    return Err(ImportError::InvalidOffset { partition, offset, first, end });
+                let first = self.offsets(topic, &[partition], Position::Earliest).complete()?[0].next_offset;
+                let last = self.offsets(topic, &[partition], Position::Latest).complete()?.remove(0);
+                if !(first..=last.next_offset).contains(&offset) {
+                    return Err(ImportError::InvalidOffset {
+                        partition,
+                        offset,
+                        first,
+                        end: last.next_offset,
+                    });
                 }
 
-                Ok(vec![PartitionOffset { partition, next_offset: offset }])
+                Ok(vec![PartitionOffset { next_offset: offset, ..last }])
             }
         }
     }
 
     /// Reports offsets to the consumer group without waiting for the result.
     pub(crate) fn report(&self, offsets: &[PartitionOffset]) {
-        let mut list = TopicPartitionList::new();
-        let added = offsets.iter().try_for_each(|offset| {
-            list.add_partition_offset(&self.topic, offset.partition, Offset::Offset(offset.next_offset))
-        });
-
-        if let Err(error) = added.and_then(|()| self.client.commit(&list, CommitMode::Async)) {
-            *self.client.context().commit.lock() = Some(error);
+        let committed =
+            to_list(&self.topic, offsets).and_then(|list| self.client.commit(&list, CommitMode::Async));
+        if let Err(error) = committed {
+            *self.client.context().commit_error.lock() = Some(error);
         }
     }
 
     /// Returns the error of the last report whose result is known, if it failed.
     pub(crate) fn report_error(&self) -> Option<ImportError> {
-        let error = self.client.context().commit.lock().clone();
+        let error = self.client.context().commit_error.lock().clone();
         error.map(ImportError::kafka("report offsets to the consumer group"))
     }
 }

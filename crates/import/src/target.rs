@@ -2,12 +2,12 @@
 
 use crate::{ImportError, cell};
 use std::{cell::Cell, collections::BTreeSet, sync::Arc};
-use tollgate_config::import::{ImportConfig, ImportFormat, ImportTarget};
+use tollgate_config::import::{ImportConfig, ImportTarget};
 use tollgate_engine::{
     call::PartitionId,
     ingest_batch::{IngestCall, IngestRecord, IngestWriter},
 };
-use tollgate_formats::{DecodeError, Decoder, Format, FormatError, Options, SchemaId, WriterSchema};
+use tollgate_formats::{DecodeError, Decoder, Options, SchemaId, WriterSchema};
 use tollgate_node::calls::router::CallRouter;
 use tollgate_procedures::{
     builtin::imports,
@@ -76,18 +76,6 @@ struct Deletes {
     plain: Option<Decoder>,
 }
 
-/// Returns the format options of an import.
-pub(crate) fn options(import: &ImportConfig) -> Result<Options, FormatError> {
-    let input_format = match import.format {
-        ImportFormat::Json => Format::Json,
-        ImportFormat::Csv => Format::Csv,
-        ImportFormat::Avro => Format::Avro,
-        ImportFormat::Protobuf => Format::Protobuf,
-    };
-
-    Ok(Options { input_format, ..Options::parse(&Vec::from_iter(import.options.clone()))? })
-}
-
 fn find_policy<'r>(registry: &'r Registry, name: &str) -> Result<&'r Arc<Policy>, ImportError> {
     let (pack, policy) = name.split_once('.').unwrap_or_default();
     let name = PolicyName { pack: pack.to_string(), policy: policy.to_string() };
@@ -128,7 +116,7 @@ fn label_fields(registry: &Registry, policy: &Policy) -> Result<Vec<Parameter>, 
 impl Target {
     /// Resolves an import's target. Fails if it does not exist, or cannot take records in this format.
     pub(crate) fn new(import: &ImportConfig, registry: Arc<Registry>) -> Result<Target, ImportError> {
-        let options = options(import)?;
+        let options = records::import_options(import)?;
         let (procedure, kind) = match import.target() {
             ImportTarget::Procedure(name) => (find_procedure(&registry, name)?, TargetKind::Calls),
             ImportTarget::Policy(name) => (

@@ -180,6 +180,7 @@ impl Services {
             board: core.board.clone(),
             security: security.clone(),
             schema_changes: core.schema_changes.clone(),
+            schemas: schemas.clone(),
             change_control: change_control.clone(),
             process: process.clone(),
             drift: Default::default(),
@@ -187,7 +188,7 @@ impl Services {
         });
 
         let imports =
-            Arc::new(Imports::new(&core.config.import, &core.router, &schemas, &rules.import_clocks));
+            Arc::new(Imports::new(&core.config.import, &core.router, &schemas, &rules.import_clocks)?);
         let export_stats = Arc::new(ExportStats::default());
         let status = Arc::new(StatusSource {
             health: health_monitor(core),

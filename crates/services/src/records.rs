@@ -1,6 +1,7 @@
 //! Converts Kafka records to procedure calls, whether they are produced to this server or imported.
 
 use std::{borrow::Cow, collections::BTreeMap};
+use tollgate_config::import::{ImportConfig, ImportFormat};
 use tollgate_engine::{
     call::{PartitionId, Target},
     ingest_batch::{self, IngestCall, IngestRecord},
@@ -57,7 +58,6 @@ pub struct SourceRecord<'a> {
     pub part: i32,
     pub offset: i64,
     pub timestamp_ms: i64,
-    pub is_imported: bool,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     /// The output of [`encode_header`] for each header.
@@ -96,6 +96,22 @@ impl<'a> SourceRecord<'a> {
 pub fn encode_header(out: &mut Vec<u8>, name: &[u8], value: Option<&[u8]>) {
     ingest_batch::put(out, Some(name));
     ingest_batch::put(out, value);
+}
+
+/// Returns the format options of an import.
+///
+/// # Errors
+///
+/// Fails if an option is invalid.
+pub fn import_options(import: &ImportConfig) -> Result<Options, FormatError> {
+    let input_format = match import.format {
+        ImportFormat::Json => tollgate_formats::Format::Json,
+        ImportFormat::Csv => tollgate_formats::Format::Csv,
+        ImportFormat::Avro => tollgate_formats::Format::Avro,
+        ImportFormat::Protobuf => tollgate_formats::Format::Protobuf,
+    };
+
+    Ok(Options { input_format, ..Options::parse(&Vec::from_iter(import.options.clone()))? })
 }
 
 /// Returns the decoder for a procedure's records. A policy's `[kafka]` section overrides the `options`.
@@ -345,7 +361,6 @@ impl<'a> RecordReader<'a> {
 
     /// Returns the prepared events in a record.
     fn events(&self, record: &SourceRecord<'_>) -> Result<Vec<Event>, DecodeError> {
-        let queued_us = record.is_imported.then(|| record.timestamp_ms.saturating_mul(1000));
         let token_key = self.router.token_key();
         let sets = match self.message_endpoint {
             Some((policy, endpoint)) => {
@@ -356,7 +371,7 @@ impl<'a> RecordReader<'a> {
                 );
                 message
                     .map_err(decode_error)?
-                    .prepared_events(policy, token_key, queued_us, clock::wall_us())
+                    .prepared_events(policy, token_key, clock::wall_us())
                     .map_err(|error| field_error(Some(policy), error))?
             }
             None => {

@@ -14,6 +14,8 @@ use std::{
 
 /// The number of bytes that [`output_within`] retains of each output stream.
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
+/// The length below which a word of output is taken for part of a message instead of a secret.
+const SECRET_BYTES_MIN: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time to wait for the end of standard error, which a daemon that the command started can hold open.
 const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,6 +26,20 @@ pub struct Output {
     pub status: Option<ExitStatus>,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
+}
+
+impl Output {
+    /// Returns standard error as the end of a message, for a command that prints a secret. A traced script
+    /// repeats its output there, so the words of standard output are replaced with `placeholder`.
+    pub fn details_without_secret(&self, placeholder: &str) -> String {
+        let mut stderr = String::from_utf8_lossy(&self.stderr).trim().to_string();
+        let stdout = String::from_utf8_lossy(&self.stdout);
+        for word in stdout.split_whitespace().filter(|word| word.len() >= SECRET_BYTES_MIN) {
+            stderr = stderr.replace(word, placeholder);
+        }
+
+        if stderr.is_empty() { stderr } else { format!(": {stderr}") }
+    }
 }
 
 /// Runs a command without input. If it has not exited and closed its standard output within `timeout`, kills

@@ -19,7 +19,8 @@ pub(crate) enum Tier {
 const THREADS_PER_CPU: usize = 2;
 
 /// The compatibility tests that need the `kafka-tls` feature, or check that packages include its libraries.
-const FULL_BUILD_TESTS: [&str; 2] = ["tls::librdkafka_logs_in_with_a_client_certificate", "packages::image"];
+const FULL_BUILD_TESTS: [&str; 3] =
+    ["brokers::", "tls::librdkafka_logs_in_with_a_client_certificate", "packages::image"];
 
 /// The ignored test that writes a release's database to `tests/golden/releases`.
 const FIXTURE_GENERATOR: &str = "write_release_fixture";
@@ -59,8 +60,8 @@ pub(crate) fn run_compat(steps: &mut Steps<'_>, filters: &[String]) {
     cargo_test(steps, "compatibility tests", Tier::Regular, &arguments);
 }
 
-/// Runs the tests of every suite that match `filters`. Without a filter, also runs librdkafka's test suite,
-/// the model zoo and the tests of the full build.
+/// Runs the tests of every suite that match `filters`. Without a filter, also runs librdkafka's test suite
+/// and the model zoo. The tests of the full build run without a filter, or if one starts with their module.
 pub(crate) fn nightly(steps: &mut Steps<'_>, filters: &[String]) {
     if !build_compat(steps) {
         return;
@@ -89,9 +90,16 @@ pub(crate) fn nightly(steps: &mut Steps<'_>, filters: &[String]) {
     if filters.is_empty() {
         librdkafka::run_on_own_server(steps);
         model_zoo(steps);
+    }
 
+    let needs_full_build = |filter: &&str| FULL_BUILD_TESTS.iter().any(|test| filter.starts_with(test));
+    let full = match filters {
+        [] => FULL_BUILD_TESTS.to_vec(),
+        _ => filters.iter().map(String::as_str).filter(needs_full_build).collect(),
+    };
+    if !full.is_empty() {
         let mut arguments = vec![FULL, "--test=compat", "--", "--include-ignored"];
-        arguments.extend(FULL_BUILD_TESTS);
+        arguments.extend(full);
         cargo_test(steps, "tests of the full build", Tier::Nightly, &arguments);
     }
 }

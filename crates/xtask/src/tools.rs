@@ -133,6 +133,9 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
             install_python(workspace, "spark", &SPARK)?;
             tools_kafka::install_jars(workspace, "tests/spark", "spark-jars", None)
         });
+        steps.step("OpenID provider", |workspace, _| {
+            tools_kafka::install_javascript(workspace, "tests/services/identity", "identity-provider")
+        });
         steps.step("model libraries", |workspace, _| {
             install_python(workspace, "models", &[&MODEL_ZOO[..], &PYTHON_PACKAGE].concat())
         });

@@ -5,7 +5,8 @@
 //! fences the batches that are still in flight.
 
 use super::tables::{
-    Tables, TollgateImportClocks, TollgateImportClocksRef, TollgateImportOffsets, TollgateImports,
+    Tables, TollgateImportClocks, TollgateImportClocksRef, TollgateImportEpochs, TollgateImportOffsets,
+    TollgateImports,
 };
 use crate::{
     abort::Abort,
@@ -29,6 +30,11 @@ message! {
     struct PartitionOffset {
         partition: i32,
         next_offset: i64,
+        /// A leader epoch in which the log had reached the offset. If that epoch now ends earlier, the log
+        /// has been truncated (KIP-320).
+        leader_epoch: Option<i32>,
+        /// The record timestamp at which to start, while the partition's leader has yet to give its offset.
+        starts_at_us: Option<i64>,
     }
 }
 
@@ -119,7 +125,15 @@ fn read(tx: &Tx<'_>, name: &str) -> StoredImport {
     };
 
     let rows = tables.tollgate_import_offsets().scan().filter(|row| row.name() == name);
-    let offsets = rows.map(|row| PartitionOffset { partition: row.part(), next_offset: row.next_offset() });
+    let offsets = rows.map(|row| {
+        let details = tables.tollgate_import_epochs().get(name, row.part());
+        PartitionOffset {
+            partition: row.part(),
+            next_offset: row.next_offset(),
+            leader_epoch: details.and_then(|details| details.leader_epoch()),
+            starts_at_us: details.and_then(|details| details.starts_at()),
+        }
+    });
     let mut offsets = Vec::from_iter(offsets);
     offsets.sort_by_key(|offset| offset.partition);
 
@@ -139,6 +153,7 @@ fn update(tx: &mut Tx<'_>, call: ImportUpdate) -> Result<Option<StoredImport>, A
     if topic != before.topic.as_ref() {
         for offset in &before.offsets {
             tx.tollgate_import_offsets().delete(name, offset.partition)?;
+            tx.tollgate_import_epochs().delete(name, offset.partition)?;
         }
     }
 
@@ -169,8 +184,9 @@ fn advance(
 }
 
 fn store_offsets(tx: &mut Tx<'_>, name: &str, offsets: &[PartitionOffset]) -> Result<(), Abort> {
-    for &PartitionOffset { partition, next_offset } in offsets {
-        tx.tollgate_import_offsets().upsert(TollgateImportOffsets { name, part: partition, next_offset })?;
+    for &PartitionOffset { partition: part, next_offset, leader_epoch, starts_at_us: starts_at } in offsets {
+        tx.tollgate_import_offsets().upsert(TollgateImportOffsets { name, part, next_offset })?;
+        tx.tollgate_import_epochs().upsert(TollgateImportEpochs { name, part, leader_epoch, starts_at })?;
     }
 
     Ok(())

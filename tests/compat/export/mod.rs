@@ -326,7 +326,7 @@ fn rejected_rows_do_not_block_exactly_once_export() {
 #[ignore = "run by `cargo xtask nightly`"]
 fn exactly_once_starts_while_other_exporters_write_checkpoints() {
     let broker = KafkaBroker::start();
-    broker.create_topic(PROGRESS_TOPIC, 1, &[]);
+    broker.create_topic(PROGRESS_TOPIC, 1, &[("cleanup.policy", "compact")]);
     let other_exporter = Source::connect(broker.address, &[]);
 
     let (stop, stopped) = mpsc::channel::<()>();
@@ -377,7 +377,7 @@ fn exactly_once_resumes_from_recent_and_old_checkpoints() {
 #[ignore = "run by `cargo xtask nightly`"]
 fn hanging_transaction_is_reported_until_it_is_aborted() {
     let broker = KafkaBroker::start();
-    broker.create_topic(PROGRESS_TOPIC, 1, &[]);
+    broker.create_topic(PROGRESS_TOPIC, 1, &[("cleanup.policy", "compact")]);
     let properties = [("transactional.id", "hanging"), ("transaction.timeout.ms", "900000")];
     let other_exporter = Source::connect(broker.address, &properties);
     other_exporter.0.init_transactions(wait::TIMEOUT).unwrap();

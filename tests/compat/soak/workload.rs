@@ -144,7 +144,6 @@ impl Workload {
         self.model.lock().events[id].is_fraud = true;
     }
 
-    #[expect(clippy::disallowed_methods, reason = "a poll without a timeout does not spin")]
     pub(super) fn run_producer(&self, broker: SocketAddr, mut random: SmallRng) {
         let producer = Source::connect(broker, &[("reconnect.backoff.max.ms", "200")]);
         self.repeat(Duration::from_secs(2) / self.rate, || {

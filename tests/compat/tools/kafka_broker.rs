@@ -1,6 +1,7 @@
-//! Runs an Apache Kafka broker as a child process that tests can kill and restart on the same data. `cargo
-//! xtask tools` installs its jars.
+//! Runs Apache Kafka brokers as child processes that tests can kill and restart on the same data. `cargo
+//! xtask tools` installs their jars.
 
+use super::Link;
 use crate::support::{programs, server::free_address, wait};
 use rdkafka::{
     ClientConfig,
@@ -20,73 +21,137 @@ use tempfile::TempDir;
 /// An arbitrary cluster ID: 16 bytes in base64.
 const CLUSTER_ID: &str = "dG9sbGdhdGUtdGVzdHMtMQ";
 
-/// A single-node broker with a temporary data directory. Dropping it kills the process.
+/// The options of a Kafka cluster.
+pub(crate) struct BrokerSettings {
+    /// The security protocol of the listener `OUTER`, which a [`Link`] leads to.
+    pub(crate) protocol: &'static str,
+    /// Further lines of `server.properties`.
+    pub(crate) properties: String,
+    pub(crate) java_options: Vec<String>,
+    /// Further arguments for formatting the storage, such as SCRAM users.
+    pub(crate) format_arguments: Vec<String>,
+}
+
+impl Default for BrokerSettings {
+    fn default() -> BrokerSettings {
+        BrokerSettings {
+            protocol: "PLAINTEXT",
+            properties: String::new(),
+            java_options: Vec::new(),
+            format_arguments: Vec::new(),
+        }
+    }
+}
+
+/// A broker that is also a controller, with a temporary data directory. Dropping it kills the process.
 pub(crate) struct KafkaBroker {
-    jars: PathBuf,
     directory: TempDir,
+    java_options: Vec<String>,
+    /// The listener without security, which the other brokers use too.
     pub(crate) address: SocketAddr,
+    pub(crate) link: Link,
     process: Option<Child>,
 }
 
 impl KafkaBroker {
-    /// Starts a broker and waits until it responds.
+    /// Starts a single broker and waits until it responds.
     pub(crate) fn start() -> KafkaBroker {
-        let jars = super::installed("kafka-broker");
+        KafkaBroker::start_cluster(1, &BrokerSettings::default()).remove(0)
+    }
+
+    /// Starts brokers whose IDs are their indexes, and waits until they all respond.
+    pub(crate) fn start_cluster(count: usize, settings: &BrokerSettings) -> Vec<KafkaBroker> {
+        let controllers = Vec::from_iter((0..count).map(|_| free_address()));
+        let mut brokers =
+            Vec::from_iter((0..count).map(|id| KafkaBroker::format(id, &controllers, settings)));
+
+        brokers.iter_mut().for_each(KafkaBroker::spawn);
+        brokers.iter().for_each(|broker| broker.wait_for_brokers(count));
+        brokers
+    }
+
+    fn format(id: usize, controllers: &[SocketAddr], settings: &BrokerSettings) -> KafkaBroker {
         let directory = tempfile::tempdir().expect("cannot create a temporary directory");
         let address = free_address();
-        let controller = free_address();
-        let data = directory.path().join("data");
-        let properties = format!(
-            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@{controller}\n\
-             listeners=PLAINTEXT://{address},CONTROLLER://{controller}\n\
-             advertised.listeners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
-             inter.broker.listener.name=PLAINTEXT\n\
-             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
-             log.dirs={}\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n\
-             transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
-             transaction.state.log.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n\
-             auto.create.topics.enable=false\nlog.cleaner.backoff.ms=200\n\
-             log.cleaner.dedupe.buffer.size=2097152\n",
-            data.display()
-        );
+        let outer = free_address();
+        let link = Link::start(outer);
 
+        let voters =
+            Vec::from_iter(controllers.iter().enumerate().map(|(id, address)| format!("{id}@{address}")));
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={voters}\n\
+             listeners=PLAINTEXT://{address},OUTER://{outer},CONTROLLER://{controller}\n\
+             advertised.listeners=PLAINTEXT://{address},OUTER://{linked}\n\
+             controller.listener.names=CONTROLLER\ninter.broker.listener.name=PLAINTEXT\n\
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,OUTER:{protocol}\n\
+             log.dirs={data}\noffsets.topic.replication.factor={count}\noffsets.topic.num.partitions=1\n\
+             transaction.state.log.replication.factor={count}\ntransaction.state.log.min.isr={majority}\n\
+             transaction.state.log.num.partitions={count}\ngroup.initial.rebalance.delay.ms=0\n\
+             auto.create.topics.enable=false\nlog.cleaner.backoff.ms=200\n\
+             log.cleaner.dedupe.buffer.size=2097152\ninitial.broker.registration.timeout.ms=180000\n{further}",
+            voters = voters.join(","),
+            controller = controllers[id],
+            linked = link.address,
+            protocol = settings.protocol,
+            data = directory.path().join("data").display(),
+            count = controllers.len(),
+            majority = controllers.len() / 2 + 1,
+            further = settings.properties,
+        );
         fs::write(directory.path().join("server.properties"), properties)
             .expect("cannot write the broker configuration");
 
-        let mut broker = KafkaBroker { jars, directory, address, process: None };
-        let mut format = broker.java();
-        format.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]);
-        programs::run(format.arg(broker.directory.path().join("server.properties")));
-        broker.restart();
-
+        let java_options = settings.java_options.clone();
+        let broker = KafkaBroker { directory, java_options, address, link, process: None };
+        let mut format = broker.java("kafka.tools.StorageTool");
+        format.args(["format", "-t", CLUSTER_ID, "-c", "server.properties"]);
+        programs::run(format.args(&settings.format_arguments));
         broker
     }
 
-    fn java(&self) -> Command {
+    fn java(&self, class: &str) -> Command {
         let mut command = Command::new("java");
-        command
-            .args(super::SHORT_LIVED_JVM)
-            .args(["-Xmx512m", "-cp"])
-            .arg(format!("{}/*", self.jars.display()));
+        command.args(super::SHORT_LIVED_JVM).args(&self.java_options);
+        command.args(["-Xmx512m", "-cp"]).arg(super::installed("kafka-broker").join("*")).arg(class);
         command.current_dir(self.directory.path()).stdin(Stdio::null());
         command
     }
 
     /// Starts the broker on its existing data and waits until it responds.
     pub(crate) fn restart(&mut self) {
+        self.spawn();
+        self.wait_for_brokers(0);
+    }
+
+    fn spawn(&mut self) {
         assert!(self.process.is_none(), "the broker is already running");
 
         let log = self.directory.path().join("log");
         let log =
             fs::OpenOptions::new().create(true).append(true).open(log).expect("cannot open the broker log");
-        let mut command = self.java();
-        command.arg("kafka.Kafka").arg(self.directory.path().join("server.properties"));
+        let mut command = self.java("kafka.Kafka");
+        command.arg("server.properties");
         command.stdout(log.try_clone().expect("cannot duplicate the log file handle")).stderr(log);
         self.process = Some(command.spawn().expect("cannot start the broker"));
+    }
 
+    /// Waits until the broker responds, and knows at least `count` live brokers.
+    fn wait_for_brokers(&self, count: usize) {
         let consumer = self.consumer(&[]);
-        let metadata = wait::until(|| consumer.fetch_metadata(None, Duration::from_secs(1)).ok());
-        assert!(metadata.is_some(), "the broker did not respond:\n{}", self.log());
+        let brokers = || consumer.fetch_metadata(None, Duration::from_secs(1)).map(|all| all.brokers().len());
+        let is_ready = wait::until_true(|| brokers().is_ok_and(|brokers| brokers >= count));
+        assert!(is_ready.is_some(), "the broker did not respond:\n{}", self.log());
+    }
+
+    /// Runs one of Kafka's command-line tools, such as `AclCommand`, against this broker.
+    pub(crate) fn run_tool(&self, name: &str, arguments: &[&str]) -> String {
+        let mut tool = self.java(&format!("org.apache.kafka.tools.{name}"));
+        programs::run(tool.args(["--bootstrap-server", &self.address.to_string()]).args(arguments))
+    }
+
+    /// Returns the first log segment of a partition.
+    pub(crate) fn segment(&self, topic: &str, partition: i32) -> PathBuf {
+        self.directory.path().join(format!("data/{topic}-{partition}/{:020}.log", 0))
     }
 
     /// Kills the broker with SIGKILL.
@@ -123,7 +188,17 @@ impl KafkaBroker {
 
     /// Creates a topic with the given configuration properties.
     pub(crate) fn create_topic(&self, name: &str, partitions: i32, properties: &[(&str, &str)]) {
-        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        self.create_replicated_topic(name, partitions, TopicReplication::Fixed(1), properties);
+    }
+
+    pub(crate) fn create_replicated_topic(
+        &self,
+        name: &str,
+        partitions: i32,
+        replication: TopicReplication<'_>,
+        properties: &[(&str, &str)],
+    ) {
+        let mut topic = NewTopic::new(name, partitions, replication);
         for (property, value) in properties {
             topic = topic.set(property, value);
         }

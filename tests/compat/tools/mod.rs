@@ -2,9 +2,11 @@
 
 pub(crate) mod kafka;
 mod kafka_broker;
+mod link;
 mod service;
 
-pub(crate) use kafka_broker::KafkaBroker;
+pub(crate) use kafka_broker::{BrokerSettings, KafkaBroker};
+pub(crate) use link::Link;
 pub(crate) use service::Service;
 
 use crate::support::programs::run;

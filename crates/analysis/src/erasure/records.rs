@@ -32,9 +32,20 @@ pub struct RecordFilter {
 }
 
 impl RecordFilter {
+    /// Returns whether a column with this name holds the key.
+    pub fn is_key_field(&self, name: &str) -> bool {
+        self.fields.iter().any(|field| field.eq_ignore_ascii_case(name))
+    }
+
     /// Classifies a record by its value and its `other_parts`, which are its key and its headers.
-    pub fn relation<'r>(&self, value: &'r [u8], other_parts: impl Iterator<Item = &'r [u8]>) -> Relation {
-        let owners = self.owners(value);
+    /// `key_fields` has the values of the key columns, as far as the format of the record's topic reveals them.
+    pub fn relation<'r>(
+        &self,
+        value: &'r [u8],
+        other_parts: impl Iterator<Item = &'r [u8]>,
+        key_fields: Vec<Json>,
+    ) -> Relation {
+        let owners = self.owners(value, key_fields);
         if owners.iter().any(|owner| self.stored_key(owner).is_some()) {
             return Relation::Own;
         }
@@ -49,12 +60,12 @@ impl RecordFilter {
         }
     }
 
-    /// Returns the values of the top-level JSON fields that are named like a key column.
-    fn owners(&self, value: &[u8]) -> Vec<String> {
+    /// Returns the keys among `key_fields` and in the top-level JSON fields that are named like a key column.
+    /// The dead letter of a tokenized event is such JSON in any topic.
+    fn owners(&self, value: &[u8], key_fields: Vec<Json>) -> Vec<String> {
         let object: Map<String, Json> = serde_json::from_slice(value).unwrap_or_default();
-        let is_key_field = |name: &str| self.fields.iter().any(|field| field.eq_ignore_ascii_case(name));
-        let values = object.into_iter().filter(|(name, _)| is_key_field(name));
-        let keys = values.filter_map(|(_, value)| match value {
+        let values = object.into_iter().filter(|(name, _)| self.is_key_field(name)).map(|(_, value)| value);
+        let keys = values.chain(key_fields).filter_map(|value| match value {
             Json::String(key) => Some(key),
             Json::Number(key) => Some(key.to_string()),
             _ => None,
@@ -141,10 +152,11 @@ mod tests {
             (r#"{"account": 8, "email": "bob@a.example"}"#, Unrelated),
             ("7,joann@a.example,jimbob@a.example", Unrelated),
         ] {
-            assert_eq!(filter.relation(record.as_bytes(), [].into_iter()), expected, "{record}");
+            assert_eq!(filter.relation(record.as_bytes(), [].into_iter(), Vec::new()), expected, "{record}");
         }
 
         let key = || [&b"ann@a.example"[..]].into_iter();
-        assert_eq!([&b""[..], br#"{"account": 8}"#].map(|value| filter.relation(value, key())), [Own, Stray]);
+        let relation = |value: &'static str| filter.relation(value.as_bytes(), key(), Vec::new());
+        assert_eq!(["", r#"{"account": 8}"#].map(relation), [Own, Stray]);
     }
 }

@@ -201,6 +201,7 @@ impl Mover<'_> {
             | "TOLLGATE_WEBHOOKS"
             | "TOLLGATE_DELIVERIES"
             | "TOLLGATE_IMPORTS"
+            | "TOLLGATE_IMPORT_EPOCHS"
             | "TOLLGATE_IMPORT_OFFSETS"
             | "TOLLGATE_LAKES"
             | "TOLLGATE_MODELS"

@@ -11,10 +11,7 @@ use super::{
     verifier::Hash,
 };
 use anyhow::{Context, Result, anyhow, ensure};
-use base64::{
-    Engine,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value as Json;
 use std::{
@@ -214,16 +211,10 @@ impl Provider {
         ];
 
         // Some providers reject a client that identifies itself twice.
-        let body = form(grant.into_iter().chain(self.secret.is_none().then_some(("client_id", client_id))));
-        let mut request = request("POST", &discovery.token_endpoint)?
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body(body);
+        let fields = grant.into_iter().chain(self.secret.is_none().then_some(("client_id", client_id)));
+        let mut request = request("POST", &discovery.token_endpoint)?.form(fields);
         if let Some(password) = &self.secret {
-            // Both parts are form-encoded before they are joined (RFC 6749, section 2.3.1).
-            let escaped = [client_id, password.reveal()]
-                .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
-            request =
-                request.header("authorization", &format!("Basic {}", STANDARD.encode(escaped.join(":"))));
+            request = request.oauth_client(client_id, password.reveal());
         }
 
         // Errors have these statuses (RFC 6749, section 5.2).

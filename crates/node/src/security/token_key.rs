@@ -216,14 +216,7 @@ fn run_command(command: &str, timeout: Duration) -> Result<Vec<u8>> {
     let output = child::output_within(Command::new("/bin/sh").args(["-c", command]), timeout)
         .context("cannot run /bin/sh")?;
 
-    // A traced script repeats its output on standard error.
-    let mut stderr = String::from_utf8_lossy(&output.stderr).trim().to_string();
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    for word in stdout.split_whitespace().filter(|word| word.len() >= SECRET_BYTES_MIN) {
-        stderr = stderr.replace(word, "[key]");
-    }
-
-    let details = if stderr.is_empty() { String::new() } else { format!(": {stderr}") };
+    let details = output.details_without_secret("[key]");
     match output.status {
         None => bail!("the command did not finish within {timeout:?} (token_key_timeout_ms){details}"),
         Some(status) if !status.success() => bail!("the command failed ({status}){details}"),

@@ -5,6 +5,7 @@
 
 mod dead_letters;
 mod erasure;
+mod record_fields;
 mod suggest;
 mod training;
 

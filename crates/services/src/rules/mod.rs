@@ -36,6 +36,7 @@ pub struct RulesService {
     pub board: Arc<StatusBoard>,
     pub security: Arc<Security>,
     pub schema_changes: Arc<SchemaChanges>,
+    pub schemas: Arc<crate::schema_registry::Schemas>,
     pub change_control: ChangeControl,
     pub process: Arc<ProcessMonitor>,
     pub drift: drift::DriftReports,

@@ -15,6 +15,7 @@ pub use builder::{blocking_client, default_tls, service_builder};
 pub use url::{Url, UrlError};
 
 use crate::tls::{self, TlsError};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use reqwest::{
     dns::{Addrs, Name, Resolve, Resolving},
@@ -56,6 +57,19 @@ impl Request {
 
     pub fn body(self, body: impl Into<Bytes>) -> Request {
         Request { body: body.into(), ..self }
+    }
+
+    /// Sets a body of form fields.
+    pub fn form<'a>(self, fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Request {
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        self.header("content-type", "application/x-www-form-urlencoded").body(body)
+    }
+
+    /// Authenticates an OAuth client. Both parts are form-encoded first (RFC 6749, section 2.3.1).
+    pub fn oauth_client(self, id: &str, secret: &str) -> Request {
+        let escape = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        let credentials = STANDARD.encode([id, secret].map(escape).join(":"));
+        self.header("authorization", &format!("Basic {credentials}"))
     }
 }
 

@@ -1,8 +1,13 @@
 //! Blanks the dead letters that are about the subject of an erasure.
 
-use super::Job;
+use super::{
+    Job,
+    record_fields::{FieldReader, Layout},
+};
+use crate::schema_registry::SchemasError;
 use anyhow::Result;
 use bytes::Bytes;
+use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use tollgate_analysis::{
     Progress,
@@ -14,7 +19,8 @@ use tollgate_procedures::builtin::{
     tables::TollgateBatchesRef,
 };
 use tollgate_protocol::kafka::records::{BatchWriter, Batches, Compression, NewRecord, Record};
-use tollgate_schema::catalog::Catalog;
+use tollgate_registry::Registry;
+use tollgate_schema::catalog::TopicSource;
 
 /// The number of places with strays beyond which further records are not named.
 const STRAYS_MAX: usize = 20;
@@ -23,15 +29,29 @@ impl Job {
     /// Blanks the matching records of all dead-letter topics, and adds the results to `matches`.
     pub(super) fn blank_dead_letters(&mut self, matches: &mut ErasureMatches) -> Result<()> {
         let (views, registry) = self.snapshot()?;
-        let topics = self.dead_letter_topics(registry.catalog());
+        let mut topics = self.dead_letter_topics(&registry, &matches.records);
         let Some(table) = registry.catalog().find("TOLLGATE_BATCHES") else { return Ok(()) };
 
         for (partition, view) in (0..).zip(&views) {
             for row in view.stream_rows(table) {
                 self.step()?;
                 let stored = TollgateBatchesRef::from(row.row());
-                let Some(name) = topics.get(&stored.topic()) else { continue };
-                let Findings { replacement, strays } = search(stored.batch(), &matches.records)?;
+                let Some(Topic { name, reader }) = topics.get_mut(&stored.topic()) else { continue };
+                let key_fields = |record: &Record| match reader {
+                    Some(reader) => self.runtime.block_on(reader.read(record, &self.service.schemas)),
+                    None => Ok(Vec::new()),
+                };
+
+                // An outage of the schema registry must not keep the rest from being erased.
+                let Findings { replacement, strays } =
+                    match search(stored.batch(), &matches.records, key_fields) {
+                        Err(error) if error.is::<SchemasError>() => {
+                            matches.unread_topics.insert(name.clone(), error.to_string());
+                            topics.remove(&stored.topic());
+                            continue;
+                        }
+                        findings => findings?,
+                    };
                 for distance in strays {
                     let part = stored.part();
                     let offset = stored.next_offset() - distance;
@@ -57,18 +77,45 @@ impl Job {
         Ok(())
     }
 
-    /// Returns the names of the dead-letter topics by the numbers of their logs.
-    fn dead_letter_topics(&self, catalog: &Catalog) -> BTreeMap<i64, String> {
+    /// Returns the dead-letter topics by the numbers of their logs.
+    fn dead_letter_topics(&self, registry: &Registry, filter: &RecordFilter) -> BTreeMap<i64, Topic> {
         let config = &self.service.config;
-        let imports = config.import.iter().map(|import| &import.name);
-        let configured = config.kafka.topics.iter().map(|topic| &topic.name);
-        let inputs = catalog.topics.iter().map(|topic| &topic.name).chain(configured).chain(imports);
-        let streams = catalog.tables.iter().filter(|table| table.is_stream());
+        let catalog = registry.catalog();
+        let mut topics = Vec::new();
 
-        let names = inputs.map(|name| dead_letters_of(name));
-        let names = names.chain(streams.map(|stream| export_errors_of(&stream.name)));
-        names.map(|name| (number_of(&declared_id(&name)), name)).collect()
+        for topic in &catalog.topics {
+            let procedure = match &topic.source {
+                TopicSource::Procedure(name) => Some(name.as_str()),
+                TopicSource::Stream(_) | TopicSource::Opaque { .. } => None,
+            };
+            let layout = Layout::of_topic(registry, procedure, &topic.properties);
+            topics.push((dead_letters_of(&topic.name), layout));
+        }
+        for topic in &config.kafka.topics {
+            let properties = Vec::from_iter(topic.properties.clone());
+            let layout = Layout::of_topic(registry, topic.procedure.as_deref(), &properties);
+            topics.push((dead_letters_of(&topic.name), layout));
+        }
+        for import in &config.import {
+            topics.push((dead_letters_of(&import.name), Layout::of_import(registry, import)));
+        }
+        for stream in catalog.tables.iter().filter(|table| table.is_stream()) {
+            topics.push((export_errors_of(&stream.name), Layout::of_export(&config.export, stream)));
+        }
+
+        let numbered = topics.into_iter().map(|(name, layout)| {
+            let reader = layout.and_then(|layout| layout.reader(|column| filter.is_key_field(column)));
+            (number_of(&declared_id(&name)), Topic { name, reader })
+        });
+        numbered.collect()
     }
+}
+
+/// A dead-letter topic.
+struct Topic {
+    name: String,
+    /// `None` if the records are not known to have a key column.
+    reader: Option<FieldReader>,
 }
 
 /// The results of searching one batch.
@@ -80,7 +127,11 @@ struct Findings {
     strays: Vec<i64>,
 }
 
-fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
+fn search(
+    bytes: &[u8],
+    filter: &RecordFilter,
+    mut key_fields: impl FnMut(&Record) -> Result<Vec<Json>, SchemasError>,
+) -> Result<Findings> {
     let Some(batch) = Batches::new(Bytes::copy_from_slice(bytes)).next().transpose()? else {
         return Ok(Findings::default());
     };
@@ -90,12 +141,14 @@ fn search(bytes: &[u8], filter: &RecordFilter) -> Result<Findings> {
 
     // Dead letters are not compacted, so rewriting them in order keeps their offsets.
     for record in batch.records(BATCH_BYTES_MAX)? {
-        let Record { offset_delta, timestamp_delta_ms, key, value, headers, .. } = record?;
+        let record = record?;
+        let key_fields = key_fields(&record)?;
+        let Record { offset_delta, timestamp_delta_ms, key, value, headers, .. } = record;
         let timestamp_ms = batch.head.time_ms(timestamp_delta_ms);
 
         let header_values = headers.iter().map(|header| &header.value);
         let other_parts = header_values.chain([&key]).flatten().map(|part| &part[..]);
-        let relation = filter.relation(value.as_deref().unwrap_or_default(), other_parts);
+        let relation = filter.relation(value.as_deref().unwrap_or_default(), other_parts, key_fields);
         if relation == Relation::Own {
             let headers = &[("tollgate.erased", Some(&b"true"[..]))];
             writer.push(&NewRecord { timestamp_ms, key: None, value: None, headers });

@@ -164,6 +164,9 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
              someone else's, because a repeated erasure knows only the key"
         )
     });
+    let topics = matches.unread_topics.iter().map(|(topic, reason)| {
+        format!("possibly topic {topic}, whose records cannot be read now ({reason}); erase again later")
+    });
     let streams = matches.left_in_streams.iter().map(|(stream, rows)| {
         format!(
             "possibly stream {stream}, in {rows} of its rows, which have neither a key nor the ID of a stored \
@@ -177,8 +180,8 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
         format!("the files of node {node}, which is unreachable; it rewrites them when it rejoins")
     });
 
-    let mut remains =
-        Vec::from_iter(views.chain(held_back).chain(strays).chain(streams).chain(policies).chain(nodes));
+    let in_rows = views.chain(held_back).chain(strays).chain(topics).chain(streams);
+    let mut remains = Vec::from_iter(in_rows.chain(policies).chain(nodes));
     if let rows @ 1.. = matches.left_in_audit_log {
         remains.push(format!("the audit log, in {rows} of its rows, which cannot be changed"));
     }

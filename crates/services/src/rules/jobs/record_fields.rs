@@ -1,0 +1,199 @@
+//! Reads some fields of a dead letter in the format of its topic, whatever is wrong with the other fields.
+
+use crate::{
+    records::{self, VALUE_SCHEMA_HEADER},
+    schema_registry::{Schemas, SchemasError},
+};
+use serde_json::Value as Json;
+use tollgate_config::{
+    export::{ExportConfig, ExportFormat},
+    import::{ImportConfig, ImportTarget},
+};
+use tollgate_formats::{
+    DecodeError, Decoder, Format, Member, Options, WriterSchema, schema::SchemaType, split_header,
+};
+use tollgate_procedures::parameter::{Parameter, value_of};
+use tollgate_protocol::kafka::records::Record;
+use tollgate_registry::Registry;
+use tollgate_rules::model::{PolicyName, SchemaFormat};
+use tollgate_schema::{catalog::TableDef, codec::ParamReader, types::VARCHAR_DEFAULT};
+
+/// The fields and the format of a topic's records.
+pub(super) struct Layout {
+    /// The name of each column in order, and the path of its field.
+    columns: Vec<(String, Vec<String>)>,
+    options: Options,
+}
+
+impl Layout {
+    pub(super) fn of_topic(
+        registry: &Registry,
+        procedure: Option<&str>,
+        properties: &[(String, String)],
+    ) -> Option<Layout> {
+        Layout::of_procedure(registry, procedure?, Options::parse(properties).ok()?)
+    }
+
+    pub(super) fn of_import(registry: &Registry, import: &ImportConfig) -> Option<Layout> {
+        let procedure = match import.target() {
+            ImportTarget::Procedure(name) => name.to_string(),
+            ImportTarget::Table(name) => format!("{name}.insert"),
+            ImportTarget::Policy(name) => {
+                let (pack, policy) = name.split_once('.')?;
+                let name = PolicyName { pack: pack.to_string(), policy: policy.to_string() };
+                registry.policies().find(&name).ok()?.trigger.procedure.clone()
+            }
+            // Such a record names no second party.
+            ImportTarget::Labels(_) | ImportTarget::List(_) => return None,
+        };
+
+        Layout::of_procedure(registry, &procedure, records::import_options(import).ok()?)
+    }
+
+    /// Returns the layout of the first export that turns the rejected rows of `stream` into dead letters.
+    pub(super) fn of_export(exports: &[ExportConfig], stream: &TableDef) -> Option<Layout> {
+        let has_stream = |export: &&ExportConfig| {
+            export.streams.iter().any(|name| name.eq_ignore_ascii_case(&stream.name))
+        };
+        let export = exports.iter().filter(has_stream).find(|export| export.skip_rejected_rows)?;
+        let input_format = match export.format() {
+            ExportFormat::Csv => Format::Csv,
+            ExportFormat::Json => Format::Json,
+            ExportFormat::Avro => Format::Avro,
+            ExportFormat::Parquet => return None,
+        };
+
+        let columns = stream.columns.iter().map(|column| (column.name.clone(), vec![column.name.clone()]));
+        Some(Layout { columns: columns.collect(), options: Options { input_format, ..Options::default() } })
+    }
+
+    fn of_procedure(registry: &Registry, name: &str, options: Options) -> Option<Layout> {
+        let registered = registry.get(registry.find(name)?);
+        let policy = registered.policy.as_deref();
+        let Some((policy, endpoint)) =
+            policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
+        else {
+            let names = registered.procedure.parameters.iter().map(|parameter| &parameter.name);
+            let columns = names.map(|name| (name.clone(), vec![name.clone()])).collect();
+            return Some(Layout { columns, options });
+        };
+
+        let input_format = match endpoint.schema_format {
+            None => Format::Json,
+            Some(SchemaFormat::Avro) => Format::Avro,
+            Some(SchemaFormat::Protobuf) => Format::Protobuf,
+        };
+        let fields = policy.event.fields().iter().zip(&endpoint.inputs);
+        let columns = fields.map(|(field, input)| (field.name.clone(), input.path.clone())).collect();
+        Some(Layout { columns, options: Options { input_format, ..Options::default() } })
+    }
+
+    /// Returns a reader of the columns whose names are wanted, if there are any.
+    pub(super) fn reader(self, is_wanted: impl Fn(&str) -> bool) -> Option<FieldReader> {
+        let Layout { columns, mut options } = self;
+        let positions =
+            Vec::from_iter((0..columns.len()).filter(|position| is_wanted(&columns[*position].0)));
+        let first = *positions.first()?;
+        if options.include_key && first == 0 {
+            return Some(FieldReader::Key);
+        }
+
+        let paths = positions.iter().map(|position| columns[*position].1.clone());
+        let schema_type = match options.input_format {
+            Format::Avro => SchemaType::Avro,
+            Format::Protobuf => SchemaType::Protobuf,
+            Format::Json => return Some(FieldReader::Json(paths.collect())),
+            Format::Csv => {
+                let parameters = Vec::from_iter(columns.into_iter().map(|(name, _)| any_text(name)));
+                options.csv.strict_quotes = false;
+                let decoder = Decoder::new(&parameters, &options).ok()?;
+                return Some(FieldReader::Csv(decoder, positions));
+            }
+        };
+
+        let members = paths.map(|path| Member { path, column_type: VARCHAR_DEFAULT, unit_us: 1 });
+        Decoder::for_members(members.collect(), schema_type).ok().map(FieldReader::Framed)
+    }
+}
+
+fn any_text(name: String) -> Parameter {
+    Parameter { name, column_type: VARCHAR_DEFAULT, nullable: true, omittable: true }
+}
+
+/// The way to find the wanted columns in a record.
+pub(super) enum FieldReader {
+    /// The record's key supplies the column.
+    Key,
+    /// The paths of the fields.
+    Json(Vec<Vec<String>>),
+    /// A decoder of all fields as text, and the positions of the wanted ones.
+    Csv(Decoder, Vec<usize>),
+    /// A decoder of the wanted members of Avro or Protobuf.
+    Framed(Decoder),
+}
+
+impl FieldReader {
+    /// Returns the values of the wanted columns, or none if the record is too malformed to have fields.
+    pub(super) async fn read(
+        &mut self,
+        record: &Record,
+        schemas: &Schemas,
+    ) -> Result<Vec<Json>, SchemasError> {
+        let key = record.key.as_deref();
+        let value = record.value.as_deref().unwrap_or_default();
+
+        Ok(match self {
+            FieldReader::Key => Vec::from_iter(key.map(|key| String::from_utf8_lossy(key).into())),
+            FieldReader::Json(paths) => {
+                let text = split_header(value).map_or(value, |(_, data)| data);
+                let document: Json = serde_json::from_slice(text).unwrap_or_default();
+                paths.iter().filter_map(|path| find(&document, path)).cloned().collect()
+            }
+            FieldReader::Csv(decoder, positions) => {
+                csv_fields(decoder, key, value, positions).unwrap_or_default()
+            }
+            FieldReader::Framed(decoder) => framed_fields(decoder, record, value, schemas).await?,
+        })
+    }
+}
+
+fn find<'j>(document: &'j Json, path: &[String]) -> Option<&'j Json> {
+    path.iter().try_fold(document, |parent, wanted| {
+        let member = parent.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted));
+        member.map(|(_, value)| value)
+    })
+}
+
+fn csv_fields(decoder: &Decoder, key: Option<&[u8]>, value: &[u8], positions: &[usize]) -> Option<Vec<Json>> {
+    let mut set = Vec::new();
+    decoder.decode(key, Some(value), &mut set).ok()?;
+
+    let texts = ParamReader::new(&set).ok()?.map(|raw| value_of(&raw.ok()?, VARCHAR_DEFAULT).ok());
+    let wanted = texts.enumerate().filter(|(position, _)| positions.contains(position));
+    let wanted = wanted.filter_map(|(_, text)| text.filter(|text| !text.is_null()));
+    Some(wanted.map(|text| text.to_string().into()).collect())
+}
+
+async fn framed_fields(
+    decoder: &mut Decoder,
+    record: &Record,
+    value: &[u8],
+    schemas: &Schemas,
+) -> Result<Vec<Json>, SchemasError> {
+    let header = record.headers.iter().rfind(|header| header.key == VALUE_SCHEMA_HEADER);
+    let Ok(value) = decoder.with_schema_id(value, || header?.value.as_deref()) else { return Ok(Vec::new()) };
+
+    if let Err(DecodeError::UnknownSchema { id }) = decoder.members(&value) {
+        let schema = match schemas.source(id).await {
+            Ok(Some(source)) => decoder.prepare_schema(&source),
+            Ok(None) => WriterSchema::invalid("it does not exist".to_string()),
+            Err(SchemasError::Reference(reason)) => WriterSchema::invalid(reason),
+            Err(error) => return Err(error),
+        };
+        decoder.evict_schemas(records::SCHEMA_BYTES_MAX);
+        decoder.add_schema(id, schema);
+    }
+
+    let members = decoder.members(&value).unwrap_or_default().into_iter().flatten();
+    Ok(members.filter_map(|text| serde_json::from_str(&text).ok()).collect())
+}
