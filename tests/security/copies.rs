@@ -224,16 +224,21 @@ fn erasure_reports_dead_letters_that_may_be_another_customers() {
 
 #[test]
 fn erasure_finds_the_owner_of_a_dead_letter_in_the_format_of_its_topic() {
-    let nested = "kafka = { topic = 'incoming', record = { account = 'payer.account', id = 'id', email = 'email', \
-                  shop = 'shop' } }";
-    let server = shop(SCHEMA, &POLICY.replace("kafka.topic = 'incoming'", nested));
-    run_sql(&server, "CREATE TABLE moves (payee VARCHAR(20), account VARCHAR(20), cents INTEGER)");
-    for format in ["csv", "avro"] {
+    let others = "id = 'id', email = 'email', shop = 'shop'";
+    let mappings = format!(
+        "http.body = {{ account_id = 'account', {others} }}
+        kafka = {{ topic = 'incoming', record = {{ account_id = 'payer.account', {others} }} }}"
+    );
+    let policy = POLICY.replace("'account'", "'account_id'").replace("kafka.topic = 'incoming'", &mappings);
+    let server = shop(&SCHEMA.replace("account", "account_id"), &policy);
+
+    run_sql(&server, "CREATE TABLE moves (payee VARCHAR(20), account_id VARCHAR(20), cents INTEGER)");
+    for (name, format) in [("csv", "csv"), ("avro", "avro"), ("array", "json"), ("nested", "json")] {
         let properties = format!("PROPERTIES (producer.format.value={format})");
-        run_sql(&server, &format!("CREATE TOPIC {format}_moves EXECUTE PROCEDURE moves.insert {properties}"));
+        run_sql(&server, &format!("CREATE TOPIC {name}_moves EXECUTE PROCEDURE moves.insert {properties}"));
     }
 
-    let fields = ["payee", "account", "cents"].map(|name| json!({ "name": name, "type": "string" }));
+    let fields = ["payee", "ACCOUNT_ID", "cents"].map(|name| json!({ "name": name, "type": "string" }));
     let schema = json!({ "type": "record", "name": "Move", "fields": fields }).to_string();
     let registered =
         administer(&server, "POST", "/subjects/avro_moves-value/versions", &json!({ "schema": schema }));
@@ -245,6 +250,11 @@ fn erasure_finds_the_owner_of_a_dead_letter_in_the_format_of_its_topic() {
         (
             "incoming",
             parties.map(|[payer, payee]| json!({ "payer": { "account": payer }, "shop": payee }).to_string()),
+        ),
+        ("array_moves", parties.map(|[payer, payee]| json!([payee, payer, "bad"]).to_string())),
+        (
+            "nested_moves",
+            parties.map(|[payer, payee]| json!({ "to": payee, "account": { "id": payer } }).to_string()),
         ),
         ("csv_moves", parties.map(|[payer, payee]| format!("{payee},{payer},bad"))),
         ("avro_moves", parties.map(|[payer, payee]| format!("{header}\x16{payee}\x16{payer}\x06bad"))),

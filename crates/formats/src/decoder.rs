@@ -133,8 +133,22 @@ impl Decoder {
 
     /// Creates a decoder for a policy's Avro or Protobuf records. Read them with [`Decoder::members`].
     pub fn for_members(members: Vec<Member>, schema_type: SchemaType) -> Result<Decoder, FormatError> {
-        let reader =
-            Reader::framed(schema_type, Selection::by_path(members.iter().map(|member| &member.path[..])))?;
+        let selection = Selection::by_path(members.iter().map(|member| &member.path[..]));
+        Decoder::selecting(members, selection, schema_type)
+    }
+
+    /// Like [`Decoder::for_members`], but finds each member like a parameter that its path names.
+    pub fn for_named_members(members: Vec<Member>, schema_type: SchemaType) -> Result<Decoder, FormatError> {
+        let names = Vec::from_iter(members.iter().map(|member| member.path.join("_")));
+        Decoder::selecting(members, Selection::by_name(names.iter().map(String::as_str)), schema_type)
+    }
+
+    fn selecting(
+        members: Vec<Member>,
+        selection: Selection,
+        schema_type: SchemaType,
+    ) -> Result<Decoder, FormatError> {
+        let reader = Reader::framed(schema_type, selection)?;
         Ok(Decoder { key_field: None, value_fields: Vec::new(), members, reader, ignores_unknown: false })
     }
 

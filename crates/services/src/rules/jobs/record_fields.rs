@@ -5,6 +5,7 @@ use crate::{
     schema_registry::{Schemas, SchemasError},
 };
 use serde_json::Value as Json;
+use std::mem::take;
 use tollgate_config::{
     export::{ExportConfig, ExportFormat},
     import::{ImportConfig, ImportTarget},
@@ -20,8 +21,10 @@ use tollgate_schema::{catalog::TableDef, codec::ParamReader, types::VARCHAR_DEFA
 
 /// The fields and the format of a topic's records.
 pub(super) struct Layout {
-    /// The name of each column in order, and the path of its field.
-    columns: Vec<(String, Vec<String>)>,
+    /// The names of the columns, in order.
+    columns: Vec<String>,
+    /// The path of each column's field, if a policy states them. Otherwise, the names select the fields.
+    paths: Option<Vec<Vec<String>>>,
     options: Options,
 }
 
@@ -63,8 +66,8 @@ impl Layout {
             ExportFormat::Parquet => return None,
         };
 
-        let columns = stream.columns.iter().map(|column| (column.name.clone(), vec![column.name.clone()]));
-        Some(Layout { columns: columns.collect(), options: Options { input_format, ..Options::default() } })
+        let columns = stream.columns.iter().map(|column| column.name.clone()).collect();
+        Some(Layout { columns, paths: None, options: Options { input_format, ..Options::default() } })
     }
 
     fn of_procedure(registry: &Registry, name: &str, options: Options) -> Option<Layout> {
@@ -73,9 +76,8 @@ impl Layout {
         let Some((policy, endpoint)) =
             policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
         else {
-            let names = registered.procedure.parameters.iter().map(|parameter| &parameter.name);
-            let columns = names.map(|name| (name.clone(), vec![name.clone()])).collect();
-            return Some(Layout { columns, options });
+            let columns = registered.procedure.parameters.iter().map(|parameter| parameter.name.clone());
+            return Some(Layout { columns: columns.collect(), paths: None, options });
         };
 
         let input_format = match endpoint.schema_format {
@@ -83,50 +85,66 @@ impl Layout {
             Some(SchemaFormat::Avro) => Format::Avro,
             Some(SchemaFormat::Protobuf) => Format::Protobuf,
         };
-        let fields = policy.event.fields().iter().zip(&endpoint.inputs);
-        let columns = fields.map(|(field, input)| (field.name.clone(), input.path.clone())).collect();
-        Some(Layout { columns, options: Options { input_format, ..Options::default() } })
+        Some(Layout {
+            columns: policy.event.fields().iter().map(|field| field.name.clone()).collect(),
+            paths: Some(endpoint.inputs.iter().map(|input| input.path.clone()).collect()),
+            options: Options { input_format, ..Options::default() },
+        })
     }
 
     /// Returns a reader of the columns whose names are wanted, if there are any.
     pub(super) fn reader(self, is_wanted: impl Fn(&str) -> bool) -> Option<FieldReader> {
-        let Layout { columns, mut options } = self;
-        let positions =
-            Vec::from_iter((0..columns.len()).filter(|position| is_wanted(&columns[*position].0)));
-        let first = *positions.first()?;
-        if options.include_key && first == 0 {
+        let Layout { mut columns, paths, mut options } = self;
+        if take(&mut options.include_key) && !columns.is_empty() && is_wanted(&columns.remove(0)) {
             return Some(FieldReader::Key);
         }
 
-        let paths = positions.iter().map(|position| columns[*position].1.clone());
+        let positions = Vec::from_iter((0..columns.len()).filter(|position| is_wanted(&columns[*position])));
+        if positions.is_empty() {
+            return None;
+        }
+
+        let path_at = |position: &usize| match &paths {
+            Some(paths) => paths.get(*position).cloned(),
+            None => Some(vec![columns[*position].clone()]),
+        };
+        let wanted = Vec::from_iter(positions.iter().filter_map(path_at));
+
         let schema_type = match options.input_format {
             Format::Avro => SchemaType::Avro,
             Format::Protobuf => SchemaType::Protobuf,
-            Format::Json => return Some(FieldReader::Json(paths.collect())),
+            Format::Json if paths.is_some() => return Some(FieldReader::JsonPaths(wanted)),
+            Format::Json => {
+                options.ignores_unknown = true;
+                return Some(FieldReader::Json(text_decoder(wanted.concat(), &options)?, positions));
+            }
             Format::Csv => {
-                let parameters = Vec::from_iter(columns.into_iter().map(|(name, _)| any_text(name)));
                 options.csv.strict_quotes = false;
-                let decoder = Decoder::new(&parameters, &options).ok()?;
-                return Some(FieldReader::Csv(decoder, positions));
+                return Some(FieldReader::Csv(text_decoder(columns, &options)?, positions));
             }
         };
 
-        let members = paths.map(|path| Member { path, column_type: VARCHAR_DEFAULT, unit_us: 1 });
-        Decoder::for_members(members.collect(), schema_type).ok().map(FieldReader::Framed)
+        let members =
+            wanted.into_iter().map(|path| Member { path, column_type: VARCHAR_DEFAULT, unit_us: 1 });
+        let decoder = if paths.is_some() { Decoder::for_members } else { Decoder::for_named_members };
+        decoder(members.collect(), schema_type).ok().map(FieldReader::Framed)
     }
 }
 
-fn any_text(name: String) -> Parameter {
-    Parameter { name, column_type: VARCHAR_DEFAULT, nullable: true, omittable: true }
+/// Returns a decoder that takes any text for the named fields.
+fn text_decoder(names: Vec<String>, options: &Options) -> Option<Decoder> {
+    let any_text = |name| Parameter { name, column_type: VARCHAR_DEFAULT, nullable: true, omittable: true };
+    Decoder::new(&Vec::from_iter(names.into_iter().map(any_text)), options).ok()
 }
 
 /// The way to find the wanted columns in a record.
 pub(super) enum FieldReader {
     /// The record's key supplies the column.
     Key,
-    /// The paths of the fields.
-    Json(Vec<Vec<String>>),
-    /// A decoder of all fields as text, and the positions of the wanted ones.
+    JsonPaths(Vec<Vec<String>>),
+    /// A decoder of the wanted members of an object, and their positions in an array.
+    Json(Decoder, Vec<usize>),
+    /// A decoder of all fields, and the positions of the wanted ones.
     Csv(Decoder, Vec<usize>),
     /// A decoder of the wanted members of Avro or Protobuf.
     Framed(Decoder),
@@ -141,16 +159,23 @@ impl FieldReader {
     ) -> Result<Vec<Json>, SchemasError> {
         let key = record.key.as_deref();
         let value = record.value.as_deref().unwrap_or_default();
+        let document = || {
+            let text = split_header(value).map_or(value, |(_, data)| data);
+            serde_json::from_slice::<Json>(text).unwrap_or_default()
+        };
 
         Ok(match self {
             FieldReader::Key => Vec::from_iter(key.map(|key| String::from_utf8_lossy(key).into())),
-            FieldReader::Json(paths) => {
-                let text = split_header(value).map_or(value, |(_, data)| data);
-                let document: Json = serde_json::from_slice(text).unwrap_or_default();
+            FieldReader::JsonPaths(paths) => {
+                let document = document();
                 paths.iter().filter_map(|path| find(&document, path)).cloned().collect()
             }
+            FieldReader::Json(decoder, positions) => match document() {
+                Json::Array(elements) => select(&elements, positions),
+                _ => texts(decoder, value).unwrap_or_default(),
+            },
             FieldReader::Csv(decoder, positions) => {
-                csv_fields(decoder, key, value, positions).unwrap_or_default()
+                select(&texts(decoder, value).unwrap_or_default(), positions)
             }
             FieldReader::Framed(decoder) => framed_fields(decoder, record, value, schemas).await?,
         })
@@ -158,20 +183,21 @@ impl FieldReader {
 }
 
 fn find<'j>(document: &'j Json, path: &[String]) -> Option<&'j Json> {
-    path.iter().try_fold(document, |parent, wanted| {
-        let member = parent.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-        member.map(|(_, value)| value)
-    })
+    path.iter().try_fold(document, |parent, name| parent.get(name))
 }
 
-fn csv_fields(decoder: &Decoder, key: Option<&[u8]>, value: &[u8], positions: &[usize]) -> Option<Vec<Json>> {
-    let mut set = Vec::new();
-    decoder.decode(key, Some(value), &mut set).ok()?;
+fn select(values: &[Json], positions: &[usize]) -> Vec<Json> {
+    positions.iter().filter_map(|position| values.get(*position)).cloned().collect()
+}
 
-    let texts = ParamReader::new(&set).ok()?.map(|raw| value_of(&raw.ok()?, VARCHAR_DEFAULT).ok());
-    let wanted = texts.enumerate().filter(|(position, _)| positions.contains(position));
-    let wanted = wanted.filter_map(|(_, text)| text.filter(|text| !text.is_null()));
-    Some(wanted.map(|text| text.to_string().into()).collect())
+/// Returns the values that a [`text_decoder`] finds.
+fn texts(decoder: &Decoder, value: &[u8]) -> Option<Vec<Json>> {
+    let mut set = Vec::new();
+    decoder.decode(None, Some(value), &mut set).ok()?;
+
+    let values = ParamReader::new(&set).ok()?.map(|raw| value_of(&raw.ok()?, VARCHAR_DEFAULT).ok());
+    let texts = values.map(|value| value.filter(|value| !value.is_null()).map(|value| value.to_string()));
+    Some(texts.map(Json::from).collect())
 }
 
 async fn framed_fields(
