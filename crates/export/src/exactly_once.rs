@@ -19,7 +19,10 @@ use rdkafka::{
     error::KafkaError,
     producer::{BaseRecord, Producer as _, PurgeConfig},
 };
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
 use tollgate_config::export::ExportConfig;
 use tollgate_kafka_client::{Client as _, Connector, Producer, REQUEST_TIMEOUT, STALL_TIMEOUT};
 use tollgate_node::background::Backoff;
@@ -99,6 +102,11 @@ impl ExactlyOnce {
 
     /// Creates a producer and uses it until the export stops or the producer fails.
     fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
+        // The status shows the stored position until the checkpoint has been read.
+        self.partition_export.load_position(&self.caller)?;
+        let position = self.partition_export.position.unwrap_or(0);
+        self.partition_export.stats.acknowledged.fetch_max(position, Relaxed);
+
         let producer = target::transactional_producer(&self.connector, 2 * COMMIT_ROWS, &self.id)?;
         let partition_exports = std::slice::from_mut(&mut self.partition_export);
         for destination in topics::prepare(&self.caller, &producer, partition_exports)?.values() {

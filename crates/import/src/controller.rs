@@ -178,7 +178,7 @@ impl Controller {
             (Some((_, error)), _) => (ImportState::Stopped, Some(error.clone())),
             (None, error) if stored.is_paused => (ImportState::Paused, error),
             (None, Some(error)) => (ImportState::Waiting, Some(error)),
-            (None, None) => (ImportState::Running, self.stalled_peer().or(hindrance)),
+            (None, None) => (ImportState::Running, hindrance.or_else(|| self.stalled_peer())),
         };
 
         let problems = Vec::from_iter(error.into_iter().chain(self.import.warnings.lock().values().cloned()));
@@ -210,7 +210,7 @@ impl Controller {
         let has_lag = self.import.status.lock().lag_records.is_some_and(|lag| lag > 0);
         let next_ms = self.import.progress.clock_us.load(Relaxed) / 1000;
         let peer = self.import.peers.stalled(next_ms, clock::wall_us() / 1000).filter(|_| has_lag)?;
-        Some(format!("its records wait for the import {peer}, which is not running"))
+        Some(format!("its records wait for the import {peer}, which is not running or lacks a partition"))
     }
 
     /// Ensures that a reader runs for the current epoch and all partitions, unless the import is paused.
@@ -432,7 +432,8 @@ impl Controller {
             ImportState::Starting | ImportState::Running | ImportState::Paused => self.work.succeeded(),
         }
 
-        self.import.progress.is_running.store(state == ImportState::Running, Relaxed);
+        let is_running = state == ImportState::Running && self.ends.error.is_none();
+        self.import.progress.is_running.store(is_running, Relaxed);
         status.state = state;
         status.error = error;
     }

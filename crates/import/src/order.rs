@@ -63,6 +63,7 @@ impl Lateness {
 pub(crate) struct Progress {
     /// The time before which all records have been applied, or [`UNKNOWN_US`].
     pub(crate) clock_us: AtomicI64,
+    /// Whether the import runs, and reaches all of its partitions.
     pub(crate) is_running: AtomicBool,
     /// The time from which an unreachable partition may have records, if there is one.
     pub(crate) outage_since_us: Mutex<Option<i64>>,
@@ -145,10 +146,14 @@ impl Peers {
 
     /// Returns the latest timestamp of the records that may be applied now, by a reader that has run for
     /// `uptime_ms` and has reached `clock_ms`.
-    pub(crate) fn limit_ms(&self, now_ms: i64, uptime_ms: i64, clock_ms: i64) -> i64 {
+    ///
+    /// The clock is `None` while a partition is unavailable. Peers may be waiting for that partition, so
+    /// waiting for them would stop the other partitions too.
+    pub(crate) fn limit_ms(&self, now_ms: i64, uptime_ms: i64, clock_ms: Option<i64>) -> i64 {
+        let has_old_records = clock_ms.is_some_and(|clock_ms| clock_ms < now_ms - ORDERED_AGE_MS);
         let is_awaited = |peer: &&Peer| {
             let is_available = peer.progress.is_running.load(Relaxed) || uptime_ms < STARTUP_MS;
-            !peer.is_optional || is_available && clock_ms < now_ms - ORDERED_AGE_MS
+            !peer.is_optional || is_available && has_old_records
         };
         self.0.iter().filter(is_awaited).map(|peer| peer.limit_ms(now_ms)).min().unwrap_or(i64::MAX)
     }

@@ -121,7 +121,10 @@ impl Reader {
             let poll = |index: usize| self.poll(&queues[index], partitions[index], now_ms);
             merge.fetch(now_ms, poll)?;
 
-            let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, merge.clock_ms(now_ms));
+            let has_outage =
+                self.import.progress.outage_since_us.lock().is_some() || merge.has_straggler(now_ms);
+            let reached_ms = (!has_outage).then(|| merge.clock_ms(now_ms));
+            let peers_ms = self.import.peers.limit_ms(now_ms, now_ms - started_ms, reached_ms);
             let limit_ms = peers_ms.min(self.timer_limit_ms(&merge, now_ms));
             let batches = self.collect(&mut merge, (now_ms, limit_ms), poll)?;
             self.apply(&batches)?;

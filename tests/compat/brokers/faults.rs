@@ -11,6 +11,7 @@ use std::{
     thread,
     time::Duration,
 };
+use tollgate_sys::clock;
 
 /// Returns the stored offset of a partition, or -1.
 fn offset(status: &Json, partition: usize) -> i64 {
@@ -148,6 +149,35 @@ fn failed_broker_delays_only_its_own_partitions_and_its_truncation_is_found() {
     assert!(error.contains("partition 2 no longer has offset 50"), "{error}");
     run_cli(&cluster.nodes[0], &["import", "seek", "pays", "--partition", "2", "--offset", "40"]);
     wait_for_offsets(&cluster, [50, 50, 70]);
+}
+
+#[test]
+#[ignore = "run by `cargo xtask nightly`"]
+fn related_imports_do_not_wait_for_each_other_because_of_a_failed_broker() {
+    let kafka = Kafka::start();
+    let broker = &kafka.brokers[0];
+    let unreplicated = &[("min.insync.replicas", "1")];
+    broker.create_replicated_topic("pays", 2, TopicReplication::Variable(&[&[0], &[2]]), unreplicated);
+    broker.create_replicated_topic("refunds", 1, TopicReplication::Variable(&[&[0]]), unreplicated);
+    kafka.allow("Read", &["--topic", "*", "--group", "*"]);
+
+    // Imports into procedures apply old records in a common order.
+    let source = Source::connect(broker.address, &[]);
+    for (topic, partition, age_ms) in [("refunds", 0, 300_000), ("pays", 0, 200_000), ("pays", 1, 100_000)] {
+        let record = BaseRecord::to(topic).partition(partition).key("").payload("1");
+        source.send(record.timestamp(clock::wall_us() / 1000 - age_ms));
+    }
+    source.flush();
+
+    kafka.brokers[2].link.set_cut(true);
+    let pays = kafka.import().replace("table = 'paid'", "procedure = 'paid.insert'");
+    let server = Server::with(&settings(pays.replace("'pays'", "'refunds'") + &pays));
+    for name in ["pays", "refunds"] {
+        import::wait_for(&server, name, |status| offset(status, 0) == 1);
+    }
+
+    kafka.brokers[2].link.set_cut(false);
+    import::wait_for_offsets(&server, "pays", 2);
 }
 
 #[test]

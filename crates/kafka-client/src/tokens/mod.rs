@@ -73,6 +73,13 @@ impl Tokens {
             is_set("security.protocol", "sasl_ssl") || is_set("security.protocol", "sasl_plaintext");
         let is_unsigned = is_set("enable.sasl.oauthbearer.unsecure.jwt", "true");
 
+        let has_known_method =
+            ["oidc", "default"].iter().any(|method| is_set("sasl.oauthbearer.method", method));
+        ensure!(
+            has_known_method || !properties.contains_key("sasl.oauthbearer.method"),
+            "properties: sasl.oauthbearer.method: expected \"oidc\" or \"default\""
+        );
+
         let source = match (is_set("sasl.oauthbearer.method", "oidc"), command) {
             (false, "") if is_oauth && !is_unsigned => {
                 bail!("OAUTHBEARER needs token_command, or the property sasl.oauthbearer.method = \"oidc\"")

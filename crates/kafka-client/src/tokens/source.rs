@@ -48,7 +48,9 @@ impl TokenSource {
             TokenSource::Command(command) => (run(command).context("token_command")?, DEFAULT_LIFETIME),
         };
 
-        let is_word = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"');
+        ensure!(!token.is_empty(), "the token is empty");
+
+        let is_word = token.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"');
         ensure!(is_word, "expected only the token, as one word without quotes");
         Ok((token, lifetime))
     }
@@ -88,7 +90,7 @@ impl ClientCredentials {
             .oauth_client(&self.id, &self.secret)
             .form([("grant_type", "client_credentials")].into_iter().chain(scope));
 
-        let client = Client::new(self.authorities.as_deref())?;
+        let client = Client::new(self.authorities.as_deref()).map_err(|error| anyhow!("{error}"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let response = runtime.block_on(client.send(request))?;
 
@@ -96,6 +98,7 @@ impl ClientCredentials {
             serde_json::from_slice(&response.body).unwrap_or_default();
         let Some(token) = access_token.filter(|_| response.status == 200) else {
             let reasons = [error, error_description].into_iter().flatten();
+            let reasons = reasons.map(|reason| reason.replace(&self.secret, "[secret]"));
             let details = String::from_iter(
                 reasons.map(|reason| format!(": {:.300}", reason.escape_debug().to_string())),
             );

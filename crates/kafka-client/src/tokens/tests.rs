@@ -33,6 +33,7 @@ fn incomplete_or_contradictory_settings_are_rejected() {
         (properties(&[&OAUTH]), "", "needs token_command"),
         (properties(&[&OAUTH, &OIDC]), "true", "both set"),
         (properties(&[&OAUTH, &OIDC[..3]]), "", "requires sasl.oauthbearer.client.secret"),
+        (properties(&[&OAUTH, &[("sasl.oauthbearer.method", "odic")]]), "", "method: expected"),
         (properties(&[&OAUTH[1..]]), "true", "security.protocol"),
         (properties(&[&OAUTH, &[("sasl.oauthbearer.extensions", "pool")]]), "true", "NAME=VALUE"),
     ] {
