@@ -38,7 +38,7 @@ impl RecordFilter {
     }
 
     /// Classifies a record by its value and its `other_parts`, which are its key and its headers.
-    /// `key_fields` has the values of the key columns, as far as the format of the record's topic reveals them.
+    /// `key_fields` has the values of the key columns, as far as the format of its topic reveals them.
     pub fn relation<'r>(
         &self,
         value: &'r [u8],
