@@ -487,6 +487,63 @@ fn retry_by_event_id_gets_its_decision_after_its_lookup_key_is_removed() {
 }
 
 #[test]
+fn retry_by_event_id_gets_its_decision_after_bounds_and_defaults_change() {
+    // Policies with computed inputs read their events in another way.
+    for (inputs, fee) in [("", "fee"), ("fields.tip = 'BIGINT'\ninputs.fee = 'tip * 2'", "tip")] {
+        let server = Server::start();
+        let deploy = |below: i32, channel: &str| {
+            let schema = format!(
+                "CREATE TABLE pays (card VARCHAR(8) NOT NULL, id INTEGER NOT NULL, at TIMESTAMP NOT NULL,
+                    cents BIGINT NOT NULL, fee BIGINT, channel VARCHAR(8) DEFAULT '{channel}');
+                PARTITION TABLE pays ON COLUMN card;
+                CREATE INDEX pays_of_card ON pays (card, at);"
+            );
+            let rules = format!(
+                "policy = 'pays'
+                entities.holder = 'card'
+                otherwise.action = 'APPROVE'
+                [http]
+                path = '/pay'
+                body.card = 'card'
+                body.id = 'id'
+                body.channel = 'channel'
+                body.cents = {{ from = 'cents', below = {below} }}
+                body.{fee} = {{ from = 'extra', below = {below} }}
+                [event]
+                table = 'pays'
+                time = 'at'
+                id = 'id'
+                {inputs}"
+            );
+            let files = json!({ "schema.sql": schema, "pays.toml": rules });
+            let request = json!({ "files": files, "allow_breaking_changes": true });
+            server.post_ok("/api/v1/packs/cards", &request.to_string());
+        };
+        let pay = |id: i32, cents: i32, extra: i32| {
+            let body = json!({ "card": "c", "id": id, "cents": cents, "extra": extra });
+            let reply = server.post("/pay", &body.to_string());
+            (reply.status, reply.body)
+        };
+
+        deploy(1000, "web");
+        let originals = [pay(1, 500, 1), pay(2, 1, 500)];
+        assert!(originals.iter().all(|(status, _)| *status == 200), "{originals:?}");
+
+        deploy(100, "app");
+        assert_eq!([pay(1, 500, 1), pay(2, 1, 500)], originals);
+        assert_eq!(pay(1, 50, 1).0, 409);
+
+        for (field, (status, body)) in [("cents", pay(3, 500, 1)), ("extra", pay(4, 1, 500))] {
+            assert!(status == 422 && body.contains(field) && body.contains("less than 100"), "{body}");
+        }
+
+        let other_channel = json!({ "card": "c", "id": 1, "cents": 500, "extra": 1, "channel": "app" });
+        assert_eq!(server.post("/pay", &other_channel.to_string()).status, 409);
+        assert_eq!(server.volt_sql("SELECT COUNT(*) FROM pays"), Some(Value::BigInt(2)));
+    }
+}
+
+#[test]
 fn token_column_of_an_unrelated_pack_does_not_block_a_deployment() {
     let shell = "echo 0123456789abcdef0123456789abcdef > key";
     let server = Server::with(&Settings { shell, keys: "token_key_file = 'key'", ..Settings::default() });

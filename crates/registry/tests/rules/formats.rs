@@ -12,6 +12,7 @@ use tollgate_rules::{
         json_event::{self, MessageError},
         prepare,
         tokens::{self, TokenKey},
+        valid_only_as_retries,
     },
     model::{Dialect, Encoding},
 };
@@ -293,14 +294,15 @@ fn elements_that_a_bank_would_ignore_do_not_affect_events() {
 }
 
 #[test]
-fn one_out_of_bounds_transaction_rejects_the_message() {
+fn out_of_bounds_transaction_is_valid_only_as_a_retry() {
     let xml = fixture("pain.001.001.03.xml").replace(">4000.00<", ">0<");
     let policy = Bank::new(&pack("bank"), "ScreenTransfer").policy;
     let endpoint = policy.trigger.http.as_ref().unwrap();
     let message = endpoint.format.read(xml.as_bytes(), &endpoint.inputs, policy.event.fields()).unwrap();
-    let error =
-        message.prepared_events(&policy, Some(&TokenKey::for_test_cases()), 0).unwrap_err().to_string();
-    assert!(error.contains("in transaction 2"), "{error}");
+    let events = message.prepared_events(&policy, Some(&TokenKey::for_test_cases()), 0).unwrap();
+    let errors =
+        Vec::from_iter(valid_only_as_retries(&policy, &events, 0).map(|(_, error)| error.to_string()));
+    assert!(matches!(&errors[..], [error] if error.contains("than 0, in transaction 2")), "{errors:?}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::{json_event::YEARS_US, prepare};
 use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT, with_text_of};
+use smallvec::SmallVec;
 use std::ops::Range;
 use tollgate_cel::is_blank;
 use tollgate_procedures::parameter::{ParameterError, value_of};
@@ -20,9 +21,14 @@ pub struct Event {
     pub at_us: i64,
     /// The decision ID, if the event has its own ID and can therefore be retried.
     pub id: Option<DecisionId>,
-    /// The error for an input that cannot be computed. The event gets it unless it is a retry.
+    /// The error from preparing an input. The event gets it unless it is a retry.
     pub refusal: Option<Box<ParameterError>>,
+    /// The positions of the values that the caller has left to their defaults.
+    pub omitted: Positions,
 }
+
+/// Positions among an event's values.
+pub type Positions = SmallVec<u16, 8>;
 
 /// Reads the next parameter on the fast path, and returns whether that succeeded. The value must be non-NULL
 /// and already have the column's type. Strings reuse the allocation in `value`.
@@ -66,17 +72,15 @@ pub(crate) fn check_event(
     accept_new(event_table, &mut event, None, now_us)
 }
 
-/// Applies the checks that a retry skips, because it gets its stored decision at any age and under any later
-/// inputs. The time bounds can also change the event's time.
+/// Applies the checks that a retry skips, because it gets its stored decision at any age and after any
+/// deployment. The time bounds can also change the event's time.
 pub(crate) fn accept_new(
     event_table: &EventTable,
     event: &mut Event,
     queued_us: Option<i64>,
     now_us: i64,
 ) -> Result<(), ParameterError> {
-    if let Some(refusal) = event.refusal.take() {
-        return Err(*refusal);
-    }
+    check_inputs(event_table, event)?;
 
     let time = event_table.time;
     let at_us = match queued_us {
@@ -85,6 +89,20 @@ pub(crate) fn accept_new(
     };
     event.at_us = at_us.map_err(|reason| ParameterError::value(&event_table.names[time], time, reason))?;
     event.values[time] = Value::Timestamp(event.at_us);
+    Ok(())
+}
+
+/// Applies the checks of [`accept_new`] that do not depend on the time.
+#[inline]
+pub(crate) fn check_inputs(table: &EventTable, event: &mut Event) -> Result<(), ParameterError> {
+    if let Some(refusal) = event.refusal.take() {
+        return Err(*refusal);
+    }
+
+    for (slot, (bounds, value)) in table.bounds.iter().zip(&event.values).enumerate() {
+        bounds.check(value).map_err(|reason| prepare::slot_error(table, slot, reason.to_string()))?;
+    }
+
     Ok(())
 }
 
@@ -115,8 +133,8 @@ pub(crate) fn read_routed_event(
     let mut reader = ParamReader::new(parameters)?;
 
     // Trailing optional parameters may be omitted.
-    let omitted = table.parameters.get(reader.total()..);
-    if !omitted.is_some_and(|omitted| omitted.iter().all(|parameter| parameter.omittable)) {
+    let unsent = table.parameters.get(reader.total()..);
+    if !unsent.is_some_and(|unsent| unsent.iter().all(|parameter| parameter.omittable)) {
         let expected = table.parameters.len();
         if table.inputs.is_some() && reader.total() == expected + 2 {
             return prepare::read_refused(table, reader, now_us);
@@ -125,25 +143,29 @@ pub(crate) fn read_routed_event(
     }
 
     values.resize_with(table.names.len(), || Value::Null);
-    let parameters = table.parameters.iter().zip(&table.bounds);
-    for (position, ((parameter, bounds), value)) in parameters.zip(&mut values).enumerate() {
+    let mut omitted = Positions::new();
+    for (position, (parameter, value)) in table.parameters.iter().zip(&mut values).enumerate() {
         if !take_as_declared(&mut reader, parameter.column_type, value) {
             // Borrow a copy, so that the reader itself can stay in registers.
             let mut copy = reader;
-            *value = read_value(table, &mut copy, position, now_us)?;
+            *value = read_value(table, &mut copy, position)?;
             reader = copy;
+
+            if value.is_null() {
+                *value = default_of(table, position, now_us)?;
+                omitted.push(position as u16);
+            }
         }
-        bounds.check(value).map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
     }
 
     reader.finish()?;
     if decision_id.is_none() {
-        return identify(table, values, now_us);
+        return identify(table, values, omitted, now_us);
     }
 
     let at_us = finish_values(table, &mut values, now_us)?;
     debug_assert_eq!(decision_id, hash_id(table, &values), "the event was routed with another ID");
-    Ok(Event { values, at_us, id: decision_id, refusal: None })
+    Ok(Event { values, at_us, id: decision_id, refusal: None, omitted })
 }
 
 /// Rounds values as their columns do, so that rules see the same event now and in later histories.
@@ -154,7 +176,6 @@ fn round(table: &EventTable, values: &mut [Value]) -> Result<(), ParameterError>
         let value = &mut values[position];
         if !value.is_null() {
             *value = declared.assign(value).map_err(|error| invalid(error.to_string()))?;
-            table.bounds[position].check(value).map_err(|error| invalid(error.to_string()))?;
         }
     }
 
@@ -215,11 +236,12 @@ pub(super) fn finish_values(
 pub(super) fn identify(
     table: &EventTable,
     mut values: Vec<Value>,
+    omitted: Positions,
     now_us: i64,
 ) -> Result<Event, ParameterError> {
     let at_us = finish_values(table, &mut values, now_us)?;
     let id = hash_id(table, &values);
-    Ok(Event { values, at_us, id, refusal: None })
+    Ok(Event { values, at_us, id, refusal: None, omitted })
 }
 
 #[inline]
@@ -227,20 +249,16 @@ fn hash_id(table: &EventTable, values: &[Value]) -> Option<DecisionId> {
     table.id.and_then(|id| with_text_of(&values[id], |text| table.decision_id(text)))
 }
 
-/// Reads the next parameter, converting it or applying its default.
+/// Reads the next parameter, and converts it. It is NULL if it was omitted.
 fn read_value(
     event_table: &EventTable,
     reader: &mut ParamReader<'_>,
     position: usize,
-    now_us: i64,
 ) -> Result<Value, ParameterError> {
     let parameter = &event_table.parameters[position];
     let invalid = |reason| ParameterError::value(&parameter.name, position, reason);
     let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
-    match value_of(&raw, parameter.column_type).map_err(invalid)? {
-        Value::Null => default_of(event_table, position, now_us),
-        value => Ok(value),
-    }
+    value_of(&raw, parameter.column_type).map_err(invalid)
 }
 
 /// Returns the value of a parameter that is NULL or omitted.

@@ -82,8 +82,8 @@ impl Format {
 }
 
 impl Message<'_> {
-    /// Returns the prepared events. If there are several, all are validated up front, so that one malformed
-    /// event rejects the whole message.
+    /// Returns the prepared events. If there are several, all are decoded up front, so that one malformed
+    /// event rejects the whole message. See also [`valid_only_as_retries`].
     pub fn prepared_events(
         &self,
         policy: &Policy,

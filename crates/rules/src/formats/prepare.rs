@@ -4,11 +4,11 @@
 //! Preparation precedes routing, because it can change the partitioning key. It is not idempotent, so it runs
 //! once, on the node that executes the call. Followers forward the original request.
 //!
-//! A deployment can make an input uncomputable for an event that was already decided. Only the transaction
+//! A deployment can make an input invalid for an event that was already decided. Only the transaction
 //! can recognize such a retry, so the error travels with the event. See [`Event::refusal`].
 
 use super::{
-    event_parameters::{self, Event},
+    event_parameters::{self, Event, Positions},
     tokens::TokenKey,
 };
 use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
@@ -26,12 +26,12 @@ use tollgate_schema::{
 /// The values of an event's parameters.
 struct Prepared {
     values: Vec<Value>,
-    /// The first column that is NULL because it cannot be computed, and the reason.
+    /// The first slot that cannot be computed or is out of bounds, and the reason.
     failure: Option<(usize, String)>,
 }
 
 /// Converts a parameter set for [`EventTable::fields`] to one for [`EventTable::parameters`]. If the event is
-/// valid only as a retry, two more parameters give the column that cannot be computed and the reason.
+/// valid only as a retry, two more parameters give the slot that has failed and the reason.
 pub fn parameters(
     table: &EventTable,
     trigger: &Trigger,
@@ -81,7 +81,8 @@ pub(super) fn read_refused(
     }
 
     let slot = values.pop().and_then(|slot| usize::try_from(slot.as_integer()?).ok());
-    let slot = slot.filter(|slot| *slot < values.len());
+    let sources = table.inputs.as_ref().map_or(0, |inputs| inputs.sources.len());
+    let slot = slot.filter(|slot| *slot < values.len() + sources);
     let reason = reader.take_str().map(String::from);
     let malformed = || ParameterError::value("prepared value", values.len(), "is not a failure");
     let failure = slot.zip(reason).ok_or_else(malformed)?;
@@ -96,14 +97,9 @@ pub fn values(
     fields: Vec<Value>,
     now_us: i64,
 ) -> Result<(Vec<Value>, i64), ParameterError> {
-    let mut values = match from_fields(table, key, fields)? {
-        Prepared { failure: Some((slot, reason)), .. } => return Err(column_error(table, slot, reason)),
-        Prepared { values, .. } => values,
-    };
-
-    apply_defaults(table, &mut values, false, now_us)?;
-    let at_us = event_parameters::finish_values(table, &mut values, now_us)?;
-    Ok((values, at_us))
+    let mut event = event(table, key, fields, now_us)?;
+    event_parameters::check_inputs(table, &mut event)?;
+    Ok((event.values, event.at_us))
 }
 
 /// Like [`values`], but for a transaction, which can recognize a retry.
@@ -134,36 +130,28 @@ fn complete(
     Prepared { mut values, failure }: Prepared,
     now_us: i64,
 ) -> Result<Event, ParameterError> {
-    apply_defaults(table, &mut values, failure.is_some(), now_us)?;
-
-    let refusal = failure.map(|(slot, reason)| Box::new(column_error(table, slot, reason)));
-    Ok(Event { refusal, ..event_parameters::identify(table, values, now_us)? })
-}
-
-/// Replaces NULL with the defaults, checks the bounds, and makes room for the values that are not parameters.
-fn apply_defaults(
-    table: &EventTable,
-    values: &mut Vec<Value>,
-    has_failure: bool,
-    now_us: i64,
-) -> Result<(), ParameterError> {
-    for (position, (value, bounds)) in values.iter_mut().zip(&table.bounds).enumerate() {
-        if value.is_null() {
-            if has_failure && is_dispensable(table, position) {
-                continue;
-            }
+    let mut omitted = Positions::new();
+    for (position, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_null()) {
+        omitted.push(position as u16);
+        if failure.is_none() || !is_dispensable(table, position) {
             *value = event_parameters::default_of(table, position, now_us)?;
         }
-        bounds.check(value).map_err(|reason| column_error(table, position, reason.to_string()))?;
     }
-
     values.resize(table.names.len(), Value::Null);
-    Ok(())
+
+    let refusal = failure.map(|(slot, reason)| Box::new(slot_error(table, slot, reason)));
+    Ok(Event { refusal, ..event_parameters::identify(table, values, omitted, now_us)? })
+}
+
+/// Returns whether a column is needed to route an event, or to find its earlier decision.
+fn locates_event(table: &EventTable, slot: usize) -> bool {
+    [table.id, Some(table.home), Some(table.time)].contains(&Some(slot))
 }
 
 /// Returns whether a retry can be found and compared with its original without this column.
 fn is_dispensable(table: &EventTable, slot: usize) -> bool {
-    table.id.is_some_and(|id| ![id, table.home, table.time].contains(&slot))
+    table.id.is_some()
+        && !locates_event(table, slot)
         && table.assignment(slot).is_some_and(|assignment| assignment.is_redundant)
 }
 
@@ -216,10 +204,15 @@ fn field_error(table: &EventTable, position: usize, reason: String) -> Parameter
     ParameterError::value(&table.fields()[position].name, position, reason)
 }
 
-fn column_error(table: &EventTable, slot: usize, reason: String) -> ParameterError {
+/// Returns the error for a column or source field.
+#[cold]
+pub(super) fn slot_error(table: &EventTable, slot: usize, reason: String) -> ParameterError {
     let position =
         table.inputs.as_ref().and_then(|inputs| inputs.slots.iter().position(|sent| *sent == slot));
-    ParameterError::value(&table.names[slot], position.unwrap_or(slot), reason)
+    match position {
+        Some(position) if slot >= table.parameters.len() => field_error(table, position, reason),
+        _ => ParameterError::value(&table.names[slot], position.unwrap_or(slot), reason),
+    }
 }
 
 fn token(
@@ -234,11 +227,11 @@ fn token(
     let token = token::convert(key.map(|key| key as &dyn Tokenizer), number);
     token
         .map(|token| Value::Varchar(token.into_owned()))
-        .map_err(|reason| column_error(table, slot, reason.to_string()))
+        .map_err(|reason| slot_error(table, slot, reason.to_string()))
 }
 
-/// Returns the event's parameters. Those that default to the decision time stay NULL, so that a retry is
-/// equal to the original call.
+/// Returns the event's parameters. Those that take their default stay NULL, so that a retry is recognized
+/// whatever the default is by then.
 fn compute(
     table: &EventTable,
     inputs: &ComputedInputs,
@@ -252,7 +245,13 @@ fn compute(
     let token_slots = || table.tokens.iter().copied().zip(columns + inputs.sources.len()..);
     let mut slots = vec![Value::Null; columns + inputs.sources.len() + table.tokens.len()];
 
+    let mut failure = None;
+    let mut omitted = Positions::new();
     for (position, (value, &slot)) in fields.into_iter().zip(&inputs.slots).enumerate() {
+        if value.is_null() && slot < columns && !locates_event(table, slot) {
+            omitted.push(slot as u16);
+        }
+
         let invalid = |reason| ParameterError::value(&inputs.fields[position].name, position, reason);
         let source = slot.checked_sub(columns).map(|index| &inputs.sources[index]);
         slots[slot] = match (value, source) {
@@ -262,8 +261,8 @@ fn compute(
             (Value::Null, None) if table.assignment(slot).is_none() => default_of(table, slot),
             (value, _) => value,
         };
-        if let Some(source) = source {
-            source.bounds.check(&slots[slot]).map_err(invalid)?;
+        if let Some(Err(reason)) = source.map(|source| source.bounds.check(&slots[slot])) {
+            failure.get_or_insert((slot, reason.to_string()));
         }
     }
 
@@ -274,7 +273,6 @@ fn compute(
 
     // The slot outlives the closure, so that an exhausted budget can be blamed on its column.
     let mut slot = 0;
-    let mut failure = None;
     let assigned = budget::limit(INPUT_STEPS, || -> Result<(), ParameterError> {
         for assignment in &inputs.assignments {
             slot = assignment.slot;
@@ -286,7 +284,7 @@ fn compute(
                 }
                 Err(reason) => {
                     let (cause, reason) = failure.take().unwrap_or((slot, reason));
-                    return Err(column_error(table, cause, reason));
+                    return Err(slot_error(table, cause, reason));
                 }
             };
             for (_, token_slot) in token_slots().filter(|(column, _)| *column == slot) {
@@ -298,7 +296,13 @@ fn compute(
     });
 
     let too_costly = || format!("cannot be computed within {INPUT_STEPS} steps; send shorter values");
-    assigned.map_err(|_| column_error(table, slot, too_costly()))??;
+    assigned.map_err(|_| slot_error(table, slot, too_costly()))??;
+
+    for slot in omitted.into_iter().map(usize::from) {
+        if slots[slot] == table.defaults[slot] {
+            slots[slot] = Value::Null;
+        }
+    }
 
     // Replace the plaintext with its tokens, and discard it along with the source fields.
     for (slot, token_slot) in token_slots() {

@@ -109,9 +109,10 @@ pub fn fallback_response(
     now_us: i64,
     reason: &str,
 ) -> Result<Option<Vec<Value>>, ParameterError> {
-    let event = event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())?;
-    if event.refusal.is_some() {
-        return Ok(None);
+    let table = &policy.event;
+    let mut event = event_parameters::read_event(table, &policy.trigger, parameters, now_us, Vec::new())?;
+    if let Err(refusal) = event_parameters::check_inputs(table, &mut event) {
+        return if event.id.is_some() { Ok(None) } else { Err(refusal) };
     }
 
     let id = event.id;
@@ -170,8 +171,7 @@ pub(super) fn decide<'p, T>(
     let home = home_partition(&policy.event, &partitions, &event)?;
 
     // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
-    let is_further = match retries::check(policy, &partitions, home, &mut event, queued_us.unwrap_or(now_us))?
-    {
+    let is_further = match retries::check(policy, &partitions, home, &mut event)? {
         Precedent::Retry(earlier) => return Ok(respond(&earlier, true, &mut buffers.text)),
         Precedent::OtherPolicy => true,
         Precedent::None => false,
@@ -355,7 +355,7 @@ pub fn evaluate_in_background(
     let home = partitions.index_of(&values[policy.event.home]);
     let held = partitions.held_stores();
 
-    let event = Event { values, at_us, id: None, refusal: None };
+    let event = Event { values, at_us, id: None, refusal: None, omitted: Default::default() };
     let mut hits = Hits::default();
     let mut buffers = Buffers::default();
     let stores = Stores { labels, ..partitions.stores_for(home, &held) };

@@ -43,7 +43,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     let (kind, code) = decide::procedure_code(policy, |policy, mut tx, mut event, _, results| {
         let partitions = Partitions::of(&mut tx, &policy.sources);
         let home = decide::home_partition(&policy.event, &partitions, &event)?;
-        let stored = match retries::check(policy, &partitions, home, &mut event, partitions.now_us)? {
+        let stored = match retries::check(policy, &partitions, home, &mut event)? {
             Precedent::Retry(stored) => Some(stored),
             Precedent::None | Precedent::OtherPolicy => None,
         };

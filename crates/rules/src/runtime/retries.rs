@@ -43,15 +43,14 @@ pub(super) fn check(
     partitions: &Partitions<'_, '_>,
     home: usize,
     event: &mut Event,
-    arrival_us: i64,
 ) -> Result<Precedent, Abort> {
     let Some((id, position)) = event.id.zip(policy.event.id) else { return Ok(Precedent::None) };
     let first = find(policy, partitions, home, &id, Some(&event.values[position]))?;
 
     match first {
         None if !policy.shares_event_ids() => Ok(Precedent::None),
-        Some(first) if first.is_by(policy) => retry(&policy.event, event, id, first, arrival_us),
-        first => check_further(policy, partitions, home, event, (id, first), arrival_us),
+        Some(first) if first.is_by(policy) => retry(&policy.event, event, id, first),
+        first => check_further(policy, partitions, home, event, (id, first)),
     }
 }
 
@@ -63,18 +62,17 @@ fn check_further(
     home: usize,
     event: &mut Event,
     (first_id, first): (DecisionId, Option<StoredDecision<'static>>),
-    arrival_us: i64,
 ) -> Result<Precedent, Abort> {
     let id = policy.further_decision_id(&first_id);
     if let Some(own) = find(policy, partitions, home, &id, None)? {
         event.id = Some(id);
-        return retry(&policy.event, event, id, own, arrival_us);
+        return retry(&policy.event, event, id, own);
     }
 
     match first {
         None => Ok(Precedent::None),
         // The only policy of a table succeeds its former ones, so that renaming it decides nothing twice.
-        Some(first) if !policy.shares_event_ids() => retry(&policy.event, event, first_id, first, arrival_us),
+        Some(first) if !policy.shares_event_ids() => retry(&policy.event, event, first_id, first),
         Some(_) => {
             event.id = Some(id);
             Ok(Precedent::OtherPolicy)
@@ -116,9 +114,8 @@ fn retry(
     event: &Event,
     id: DecisionId,
     stored: StoredDecision<'static>,
-    arrival_us: i64,
 ) -> Result<Precedent, Abort> {
-    let decision = previous_decision(event_table, event, stored, arrival_us)?;
+    let decision = previous_decision(event_table, event, stored)?;
     Ok(Precedent::Retry(Box::new(IdentifiedDecision { id, decision })))
 }
 
@@ -126,21 +123,19 @@ fn previous_decision(
     event_table: &EventTable,
     event: &Event,
     mut stored: StoredDecision<'static>,
-    now_us: i64,
 ) -> Result<StoredDecision<'static>, Abort> {
     let values = stored.event_for(event_table);
 
     let parameter_count = event_table.parameters.len();
     let differs = |position: &usize| {
-        // An omitted timestamp defaults to the current time, so it differs on every retry.
-        let is_now = || event.values[*position] == Value::Timestamp(now_us);
         let is_blank_key = || event_table.text_keys.contains(position) && is_blank(&values[*position]);
         values.get(*position) != event.values.get(*position)
                 // A stored key can be blank, if its column did not identify an entity at the time.
                 && !(is_blank_key() && event.values[*position] == event_table.defaults[*position])
                 // Ignore columns that were added after the original call.
                 && stored.has_column(event_table, *position)
-                && !(event_table.now_values.contains(position) && is_now())
+                // A default can be the current time, or can have changed.
+                && !event.omitted.contains(&(*position as u16))
                 // A new exchange rate must not turn a retry into a different event.
                 && event_table.assignment(*position).is_none_or(|assignment| !assignment.is_redundant)
                 // The stored time may be the arrival time instead of the one that was sent.
