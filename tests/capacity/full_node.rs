@@ -6,6 +6,7 @@ use crate::support::{
     wait,
 };
 use serde_json::json;
+use std::time::Duration;
 
 const BALLAST: &str = "
     CREATE TABLE ballast (id INT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(30000 BYTES), PRIMARY KEY (id))
@@ -27,7 +28,7 @@ fn note(server: &Server, verb: &str, id: u32) -> u16 {
     http::post_with(server.http, &path, &headers, &body.to_string()).unwrap().status
 }
 
-/// Fills the memory, and returns the number of rows. Only small calls of a procedure may use its last part.
+/// Fills the memory with bulk writes, and then with small calls of one procedure. Returns the number of rows.
 fn fill(server: &Server) -> u32 {
     let steps = (0..).take_while(|step| add_ballast(server, *step).status == 200).count() as u32;
 
@@ -35,17 +36,53 @@ fn fill(server: &Server) -> u32 {
         AS INSERT INTO ballast VALUES (?, NOW, REPEAT('x', 30000))";
     assert_eq!(server.http_sql(create).status, 200);
 
+    // Calls can resume after each measurement of the memory, so only a lasting rejection ends them.
     let mut rows = steps * 250;
-    let call =
-        |id: &u32| server.post("/api/v1/procedures/Fill", &json!({ "parameters": [id] })).status == 200;
-    wait::until_true(|| {
-        rows += (rows..).take_while(call).count() as u32;
-        note(server, "insert", 1000 + rows) == 503
-    })
-    .expect("the limit is reached");
+    let mut rejections = 0;
+    while rejections < 15 {
+        let reply = server.post("/api/v1/procedures/Fill", &json!({ "parameters": [rows] }));
+        if reply.status == 200 {
+            rows += 1;
+            rejections = 0;
+        } else {
+            assert!(reply.body.contains("reserved for decisions"), "{}", reply.body);
+            rejections += 1;
+            wait::pause(Duration::from_millis(100));
+        }
+    }
 
     assert_eq!(server.http_sql("DROP PROCEDURE Fill").status, 200);
     rows
+}
+
+#[test]
+fn neither_a_loop_of_calls_nor_a_large_delete_stops_other_procedures() {
+    let server =
+        Server::with(&Settings { sections: "[limits]\nmemory_bytes = '160MiB'", ..Settings::default() });
+    let procedures =
+        "CREATE PROCEDURE Pay PARTITION ON TABLE notes COLUMN id AS INSERT INTO notes VALUES (?);
+        CREATE PROCEDURE Clear AS DELETE FROM ballast LIMIT ?";
+    assert_eq!([BALLAST, procedures].map(|sql| server.http_sql(sql).status), [200; 2]);
+    let call = |name: &str, parameter: u32| {
+        server.post(&format!("/api/v1/procedures/{name}"), &json!({ "parameters": [parameter] }))
+    };
+
+    fill(&server);
+    std::thread::scope(|scope| {
+        let deletion = scope.spawn(|| {
+            let refusal = call("Clear", 100_000).body;
+            assert!(refusal.contains("while memory is short"), "{refusal}");
+            assert_eq!(call("Clear", 3000).status, 200);
+            wait::pause(Duration::from_secs(1));
+        });
+
+        for id in (0..).take_while(|_| !deletion.is_finished()) {
+            let reply = call("Pay", id);
+            assert_eq!(reply.status, 200, "{}", reply.body);
+        }
+    });
+
+    assert!(!server.log().contains("writes are rejected"), "{}", server.log());
 }
 
 #[test]
@@ -58,11 +95,17 @@ fn out_of_memory_node_serves_retries_and_recovers() {
         "ALTER TABLE ballast SET TIERED",
         "DROP TABLE ballast",
     ] {
-        let server =
-            Server::with(&Settings { sections: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
+        let mut server =
+            Server::with(&Settings { sections: "[limits]\nmemory_bytes = '160MiB'", ..Settings::default() });
         assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
 
+        // Only decisions can fill a node, which would take too long.
         let rows = fill(&server);
+        server.kill();
+        server.change_config("160MiB", "120MiB");
+        server.restart();
+        wait::until_true(|| server.log().contains("writes are rejected")).expect("the node is full");
+        assert_eq!(note(&server, "insert", 2), 503);
         assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
 
         // The size of a transaction is limited, so rows are deleted in batches.

@@ -3,8 +3,10 @@
 //! The node measures its memory periodically. In between, transactions subtract their own growth, so that a
 //! fast load cannot overshoot.
 
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
-use tollgate_registry::registry::WriteClass;
+use tollgate_registry::registry::{ProcedureId, WriteClass};
 use tollgate_storage::{Growth, GrowthLimit};
 
 /// The growth up to which a transaction is not a bulk write.
@@ -12,7 +14,7 @@ const SMALL_BYTES_MAX: i64 = 32 << 10;
 
 /// The part of the memory limit that must stay free, in percent, after a bulk write to resident tables.
 const BULK_RESERVE_PERCENT: i64 = 25;
-/// Likewise for a small load, such as one row or list entry.
+/// Likewise for a small load, such as one row or list entry. Stored procedures share this reserve.
 const LOAD_RESERVE_PERCENT: i64 = 15;
 /// Likewise for a bulk write whose rows can move to disk.
 const MOVABLE_RESERVE_PERCENT: i64 = 10;
@@ -29,8 +31,9 @@ const AMPLE_BYTES: i64 = 2 << 30;
 pub struct MemoryBudget {
     limit_bytes: AtomicI64,
     free_bytes: AtomicI64,
-    /// The memory left until the kernel kills the process.
     spare_bytes: AtomicUsize,
+    /// The bytes that each stored procedure has taken from the reserve below [`LOAD_RESERVE_PERCENT`].
+    shares: Mutex<FxHashMap<ProcedureId, i64>>,
 }
 
 impl Default for MemoryBudget {
@@ -39,22 +42,29 @@ impl Default for MemoryBudget {
             limit_bytes: AtomicI64::new(0),
             free_bytes: AtomicI64::new(i64::MAX),
             spare_bytes: AtomicUsize::new(usize::MAX),
+            shares: Mutex::default(),
         }
     }
 }
 
 impl MemoryBudget {
-    /// The limit on a full node. It lets a transaction insert a few rows before it deletes more.
-    pub(crate) const WHEN_FULL: GrowthLimit =
-        GrowthLimit { resident_bytes: 2 * SMALL_BYTES_MAX, total_bytes: 2 * SMALL_BYTES_MAX };
-
     /// Sets the memory limit, and the part of it that is unused or that a flush can free.
     pub fn update(&self, limit_bytes: u64, free_bytes: u64) {
         self.limit_bytes.store(limit_bytes.try_into().unwrap_or(i64::MAX), Relaxed);
         self.free_bytes.store(free_bytes.try_into().unwrap_or(i64::MAX), Relaxed);
+
+        // Rows expire and are deleted, so the shares shrink to the part of the reserve that is still in use.
+        let used_bytes = (-self.above_reserve(LOAD_RESERVE_PERCENT)).max(0);
+        let mut shares = self.shares.lock();
+        let taken_bytes: i64 = shares.values().sum();
+        if taken_bytes > used_bytes {
+            let factor = used_bytes as f64 / taken_bytes as f64;
+            shares.values_mut().for_each(|share| *share = (*share as f64 * factor) as i64);
+            shares.retain(|_, share| *share > 0);
+        }
     }
 
-    /// Sets the memory that is left in the machine or cgroup.
+    /// Sets the result of [`MemoryBudget::spare_bytes`].
     pub fn set_spare_bytes(&self, bytes: u64) {
         self.spare_bytes.store(bytes.try_into().unwrap_or(usize::MAX), Relaxed);
     }
@@ -78,37 +88,61 @@ impl MemoryBudget {
         self.free_bytes.load(Relaxed) - self.limit_bytes.load(Relaxed) / 100 * percent
     }
 
+    /// Returns the limit on a full node. It lets a transaction insert a few rows before it deletes more.
+    pub(crate) fn limit_when_full(&self) -> GrowthLimit {
+        let bytes = 2 * SMALL_BYTES_MAX;
+        GrowthLimit { resident_bytes: bytes, total_bytes: bytes, spare_bytes: self.spare_bytes() }
+    }
+
     /// Returns the growth at which to stop a transaction early, or `None` if it need not be measured.
     #[inline]
     pub(crate) fn limit(&self) -> Option<GrowthLimit> {
         let bulk_bytes = self.above_reserve(BULK_RESERVE_PERCENT);
-        let GrowthLimit { resident_bytes, total_bytes } = Self::WHEN_FULL;
+        let GrowthLimit { resident_bytes, total_bytes, spare_bytes } = self.limit_when_full();
 
         (bulk_bytes < AMPLE_BYTES).then(|| GrowthLimit {
             resident_bytes: resident_bytes.max(bulk_bytes / BYTES_PER_GROWTH_BYTE),
             total_bytes: if self.above_reserve(MOVABLE_RESERVE_PERCENT) < 0 { total_bytes } else { i64::MAX },
+            spare_bytes,
         })
     }
 
     /// Returns whether a transaction may commit, and if so, subtracts its growth.
-    pub(crate) fn spend(&self, class: WriteClass, growth: Growth) -> bool {
+    pub(crate) fn spend(&self, procedure: ProcedureId, class: WriteClass, growth: Growth) -> bool {
         if growth.frees_space() && growth.resident_bytes <= 0 {
             return true;
         }
         if growth.total_bytes > SMALL_BYTES_MAX && self.above_reserve(MOVABLE_RESERVE_PERCENT) < 0 {
             return false;
         }
+        if growth.resident_bytes <= 0 {
+            return true;
+        }
 
-        let reserve_percent = match class {
-            _ if growth.resident_bytes > SMALL_BYTES_MAX => BULK_RESERVE_PERCENT,
-            WriteClass::Load if growth.resident_bytes > 0 => LOAD_RESERVE_PERCENT,
-            _ => return true,
-        };
-
+        let is_bulk = growth.resident_bytes > SMALL_BYTES_MAX;
+        let reserve_percent = if is_bulk { BULK_RESERVE_PERCENT } else { LOAD_RESERVE_PERCENT };
         let bytes = growth.resident_bytes * BYTES_PER_GROWTH_BYTE;
-        let fits = bytes <= self.above_reserve(reserve_percent);
+        let fits = bytes <= self.above_reserve(reserve_percent)
+            || !is_bulk && class == WriteClass::Procedure && self.take_share(procedure, bytes);
         if fits {
             self.free_bytes.fetch_sub(bytes, Relaxed);
+        }
+
+        fits
+    }
+
+    /// Takes `bytes` from the reserve, unless the procedure would then hold more of it than remains. Any
+    /// procedure may be the one that decides payments, so only one that keeps adding data is stopped.
+    #[cold]
+    fn take_share(&self, procedure: ProcedureId, bytes: i64) -> bool {
+        let reserve_bytes = self.limit_bytes.load(Relaxed) / 100 * LOAD_RESERVE_PERCENT;
+        let mut shares = self.shares.lock();
+        let remaining_bytes = reserve_bytes - shares.values().sum::<i64>() - bytes;
+
+        let share = shares.entry(procedure).or_default();
+        let fits = *share + bytes <= remaining_bytes;
+        if fits {
+            *share += bytes;
         }
 
         fits
@@ -144,7 +178,7 @@ mod tests {
 
         for (free_percent, rejected) in [(30, 0), (25, 1), (15, 2), (9, 3), (0, 3)] {
             for (position, (class, growth)) in writes.into_iter().enumerate() {
-                let is_accepted = with_free_percent(free_percent).spend(class, growth);
+                let is_accepted = with_free_percent(free_percent).spend(0, class, growth);
                 assert_eq!(is_accepted, position >= rejected, "{growth:?} with {free_percent}% free");
             }
         }
@@ -153,9 +187,30 @@ mod tests {
     #[test]
     fn load_cannot_take_the_reserve_between_updates() {
         let budget = with_free_percent(45);
-        assert!(!budget.spend(WriteClass::Load, resident(11 * MIB)) && !budget.is_low());
+        assert!(!budget.spend(0, WriteClass::Load, resident(11 * MIB)) && !budget.is_low());
 
-        assert_eq!((0..99).filter(|_| budget.spend(WriteClass::Load, resident(MIB))).count(), 10);
+        assert_eq!((0..99).filter(|_| budget.spend(0, WriteClass::Load, resident(MIB))).count(), 10);
         assert!(budget.is_low() && budget.bulk_bytes() == 0);
+    }
+
+    #[test]
+    fn procedure_takes_half_of_the_reserve_that_others_leave() {
+        let budget = with_free_percent(15);
+        let call = |procedure| budget.spend(procedure, WriteClass::Procedure, resident(8 << 10));
+        let taken_kib = |procedure| 16 * (0..9999).filter(|_| call(procedure)).count();
+
+        assert_eq!([taken_kib(1), taken_kib(2), taken_kib(1)], [7680, 3840, 0]);
+
+        budget.update(100 << 20, 15 << 20);
+        assert_eq!(taken_kib(1), 7680, "the rows have been deleted");
+    }
+
+    #[test]
+    fn procedure_continues_while_its_rows_expire_or_memory_peaks() {
+        let budget = with_free_percent(12);
+        for round in 0..100 {
+            assert!((0..100).all(|_| budget.spend(1, WriteClass::Procedure, resident(8 << 10))), "{round}");
+            budget.update(100 << 20, if round % 10 == 0 { 0 } else { 12 << 20 });
+        }
     }
 }

@@ -720,6 +720,7 @@ async fn run_maintenance(
 ) {
     let mut ticker = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
+    let mut peak = usage::PeakTolerance::default();
     loop {
         let is_tick = tokio::select! {
             _ = ticker.tick() => true,
@@ -729,7 +730,7 @@ async fn run_maintenance(
         if is_tick
             || core.router.writes_refused().is_none() && (full_peer.is_some() || space.available_bytes() == 0)
         {
-            check_usage(&core, &space, full_peer, process.usage(), &mut buffers);
+            check_usage(&core, &space, full_peer, process.usage(), &mut buffers, &mut peak);
         }
         if !is_tick {
             continue;
@@ -767,6 +768,7 @@ fn check_usage(
     full_peer: Option<String>,
     usage: usage::Usage,
     buffers: &mut usage::WriteBuffers,
+    peak: &mut usage::PeakTolerance,
 ) {
     let limits = &core.config.limits;
     let before = core.router.writes_refused();
@@ -784,15 +786,15 @@ fn check_usage(
         core.router.memory_budget().update(limit, free_bytes);
     }
     if usage.fatal_bytes > 0 {
-        core.router
-            .memory_budget()
-            .set_spare_bytes(usage.fatal_bytes.saturating_sub(usage.used_bytes(limit)));
+        core.router.memory_budget().set_spare_bytes(usage.spare_bytes(limit));
     }
 
     // A flush needs memory before it frees any. Backpressure already delays writes at that point, so a brief
     // excess is tolerated while the disk tier holds more than its minimum.
     let reclaimable = tier_bytes.saturating_sub(limit / 10);
-    let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
+    let flush_bytes = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
+    let peak_bytes = peak.excess_bytes(usage, limit, core.memory_pool.used() as u64, before.is_some());
+    let excess_max = flush_bytes.max(peak_bytes);
 
     let (disk_free_bytes, disk_bytes_min) = space.free_and_minimum_bytes();
     let usage = usage::Usage { disk_free_bytes, ..usage };

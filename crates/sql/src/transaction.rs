@@ -10,7 +10,7 @@ use crate::{
     datum::bytes_of,
     error::Result,
     execute::{Context, scan::StoredRow, sort},
-    limits::{CHANGED_BYTES_MAX, RETURNED_BYTES_MAX},
+    limits::RETURNED_BYTES_MAX,
     plan::{Path, Placement},
     write::{Action, Change, FoundRow},
 };
@@ -25,10 +25,6 @@ use tollgate_storage::{PageNumber, ReadSnapshot, Store, tier::TableReader};
 
 /// Extra rows collected beyond a LIMIT, to replace matches that are modified concurrently.
 const SPARE_ROWS: usize = 1_000;
-
-/// The memory that a changed byte can take until it has committed: in the matches and their copy, the undo
-/// records, the effects and the log, with a margin.
-const COPIES_OF_CHANGES: usize = 6;
 
 /// The statements of one transaction and the rows matched for them so far.
 pub struct Transaction {
@@ -119,7 +115,7 @@ impl Transaction {
 
     /// Lowers the limit on the size of the changes, so that they fit in `spare_bytes` of memory.
     pub fn fit_in(&mut self, spare_bytes: usize) {
-        self.empty_size.bytes_max = (spare_bytes / COPIES_OF_CHANGES).clamp(1 << 20, CHANGED_BYTES_MAX);
+        self.empty_size.fit_in(spare_bytes);
     }
 
     /// Returns the transaction's partition, or `None` for a multi-partition transaction.

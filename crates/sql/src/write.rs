@@ -151,6 +151,17 @@ impl Default for ChangeSize {
     }
 }
 
+impl ChangeSize {
+    /// The memory that a changed byte can take until it has committed: in the matches and their copy, the
+    /// undo records, the effects and the log, with a margin.
+    const COPIES: usize = 6;
+
+    /// Lowers the limit, so that the changes fit in `spare_bytes` of memory.
+    pub(crate) fn fit_in(&mut self, spare_bytes: usize) {
+        self.bytes_max = (spare_bytes / Self::COPIES).clamp(1 << 20, self.bytes_max);
+    }
+}
+
 /// Number of rows beyond a LIMIT that are buffered before the excess is discarded.
 const SURPLUS_ROWS: usize = 1_000;
 
@@ -287,6 +298,7 @@ impl Write {
                     return Ok(rows);
                 }
 
+                size.fit_in(stores[0].spare_bytes());
                 let rows = self.find(change, stores, environment, size.bytes_max)?;
                 self.apply(rows, stores, size, returned)
             }

@@ -57,6 +57,8 @@ pub struct GrowthLimit {
     pub resident_bytes: i64,
     /// Does not apply while the resident tables have shrunk.
     pub total_bytes: i64,
+    /// See [`Store::spare_bytes`].
+    pub spare_bytes: usize,
 }
 
 /// A store's running totals.
@@ -84,6 +86,11 @@ impl Store {
     /// Returns the totals of all writes that were counted. Only differences between them are meaningful.
     pub fn growth(&self) -> Growth {
         self.growth.counted
+    }
+
+    /// Returns the memory that the transaction can take until it commits, even if it frees space in the end.
+    pub fn spare_bytes(&self) -> usize {
+        self.growth.limit.map_or(usize::MAX, |(limit, _)| limit.spare_bytes)
     }
 
     /// Checks that the transaction may still insert or update.
@@ -129,7 +136,7 @@ mod tests {
 
     const RESIDENT: TableId = 0;
     const MOVABLE: TableId = 1;
-    const LIMIT: GrowthLimit = GrowthLimit { resident_bytes: 1000, total_bytes: 1000 };
+    const LIMIT: GrowthLimit = GrowthLimit { resident_bytes: 1000, total_bytes: 1000, spare_bytes: 0 };
 
     fn put(store: &mut Store, table: TableId, id: i64, bytes: usize) -> bool {
         dynamic::upsert(store, table, &[Value::BigInt(id), Value::Varchar("x".repeat(bytes))], &[], 0).is_ok()

@@ -30,7 +30,18 @@ impl Usage {
     pub fn used_bytes(self, configured: u64) -> u64 {
         let limit = memory_max(self, configured);
         let freed = self.anonymous_bytes.min(self.peak_bytes).saturating_sub(self.live_bytes);
-        self.anonymous_bytes - freed.min(limit).min(self.fatal_bytes.saturating_sub(limit) / 2)
+        self.anonymous_bytes - freed.min(self.margin_bytes(limit))
+    }
+
+    /// Returns the memory that the process can still take briefly, without rejecting writes or being killed.
+    pub fn spare_bytes(self, limit: u64) -> u64 {
+        let ceiling = (limit + self.margin_bytes(limit)).min(self.fatal_bytes);
+        ceiling.saturating_sub(self.used_bytes(limit))
+    }
+
+    /// Returns how much larger than its limit the process may be.
+    fn margin_bytes(self, limit: u64) -> u64 {
+        limit.min(self.fatal_bytes.saturating_sub(limit) / 2)
     }
 }
 
@@ -72,6 +83,32 @@ pub fn memory_max(usage: Usage, configured: u64) -> u64 {
 /// Returns how much memory may be prefaulted without exceeding three quarters of the limit.
 pub fn prefault_bytes_max(usage: Usage, configured: u64) -> u64 {
     (memory_max(usage, configured) / 4 * 3).saturating_sub(usage.anonymous_bytes)
+}
+
+/// Tolerates a peak above the memory limit, so that a large query or `DELETE` does not stop decisions.
+#[derive(Default)]
+pub struct PeakTolerance {
+    checks_left: u32,
+}
+
+impl PeakTolerance {
+    /// Number of checks for which a peak may outlast its request, which is two seconds.
+    const CHECKS_MAX: u32 = 4;
+
+    /// Returns the excess over `limit` that is tolerated now. `request_bytes` is the memory that running
+    /// requests hold. Call it at each check.
+    pub fn excess_bytes(&mut self, usage: Usage, limit: u64, request_bytes: u64, is_short: bool) -> u64 {
+        let data_bytes = usage.used_bytes(limit).saturating_sub(request_bytes);
+        self.checks_left = match (is_short, data_bytes > limit) {
+            (true, _) => 0,
+            (false, true) => self.checks_left.saturating_sub(1),
+            (false, false) => Self::CHECKS_MAX + 1,
+        };
+
+        let margin_bytes = usage.margin_bytes(limit);
+        let is_tolerated = self.checks_left > 0 && usage.anonymous_bytes <= limit + margin_bytes;
+        if is_tolerated { margin_bytes } else { 0 }
+    }
 }
 
 /// Hysteresis for a node at its memory limit.
@@ -189,6 +226,19 @@ mod tests {
         assert_eq!(Usage { live_bytes: 40, ..full }.used_bytes(100), 54);
         assert_eq!(Usage { live_bytes: 40, anonymous_bytes: 45, ..full }.used_bytes(100), 40);
         assert_eq!(Usage { live_bytes: 40, fatal_bytes: 124, ..full }.used_bytes(100), 92);
+    }
+
+    #[test]
+    fn only_brief_peak_within_the_margin_is_tolerated() {
+        let usage = |anonymous_bytes| Usage { anonymous_bytes, fatal_bytes: 140, ..Usage::default() };
+        let mut peak = PeakTolerance::default();
+        let mut excess = |used, requests| peak.excess_bytes(usage(used), 100, requests, false);
+
+        assert_eq!(excess(110, 0), 0, "the node has started full");
+        assert_eq!([95, 110, 110, 110, 110, 110].map(|used| excess(used, 0)), [20, 20, 20, 20, 20, 0]);
+        assert!((0..99).all(|_| excess(110, 15) == 20));
+        assert_eq!([excess(121, 30), peak.excess_bytes(usage(99), 100, 0, true)], [0, 0]);
+        assert_eq!([95, 125].map(|used| usage(used).spare_bytes(100)), [25, 0]);
     }
 
     #[test]

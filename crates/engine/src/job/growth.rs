@@ -1,7 +1,6 @@
 //! Accepts or rejects a transaction by its net effect on the size of the tables, while space is short.
 
 use super::{Job, Request, Scope};
-use crate::memory_budget::MemoryBudget;
 use tollgate_registry::registry::WriteClass;
 use tollgate_storage::Growth;
 
@@ -15,7 +14,7 @@ impl Job {
         }
 
         let limit = match (&batch.shortage, registered.write_class()) {
-            (Some(_), _) => MemoryBudget::WHEN_FULL,
+            (Some(_), _) => self.memory_budget.limit_when_full(),
             (None, WriteClass::Decision) => return None,
             (None, _) => self.memory_budget.limit()?,
         };
@@ -33,7 +32,9 @@ impl Job {
         let growth = self.growth(request.scope) - start;
         match request.batch.shortage {
             Some(_) => growth.frees_space(),
-            None => self.memory_budget.spend(request.registered.write_class(), growth),
+            None => {
+                self.memory_budget.spend(request.call.procedure, request.registered.write_class(), growth)
+            }
         }
     }
 
