@@ -37,6 +37,10 @@ const PYTHON_CLIENTS: [(&str, &[&str]); 6] = [
 /// protocol versions), and the latest.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.2", "4.4.0"];
 
+/// The latest broker that completes its transactions after a crash. Releases 4.3.0 to 4.4.0 skip the marker
+/// of a partition that has no leader (KAFKA-20734).
+const CRASH_SAFE_BROKER_VERSION: &str = "4.2.2";
+
 /// The Python clients and the Java client version that the regular tests use.
 const REGULAR_CLIENTS: [&str; 3] = ["confluent-kafka", "faust-streaming", JAVA_CLIENT_VERSIONS[2]];
 
@@ -61,7 +65,9 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
         steps.step("Kafka clients for Go", |workspace, _| build_go_clients(workspace));
     }
     steps.step("Apache Kafka's broker", |workspace, _| {
-        install_jars(workspace, "tests/kafka/broker", "kafka-broker", None)
+        install_jars(workspace, "tests/kafka/broker", "kafka-broker", None)?;
+        let directory = format!("kafka-broker-{CRASH_SAFE_BROKER_VERSION}");
+        install_jars(workspace, "tests/kafka/broker", &directory, Some(CRASH_SAFE_BROKER_VERSION))
     });
 }
 
@@ -93,7 +99,7 @@ pub(crate) fn install_jars(
             .arg("-DincludeScope=runtime")
             .arg("--file")
             .arg(&pom);
-        maven.args(version.map(|version| format!("-Dkafka-clients.version={version}")));
+        maven.args(version.map(|version| format!("-Dkafka.version={version}")));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
         run_checked(&mut maven)
     })

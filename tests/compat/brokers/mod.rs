@@ -45,7 +45,7 @@ impl Kafka {
                 "--add-scram".into(),
                 "SCRAM-SHA-512=[name=tollgate,password=hush]".into(),
             ],
-            ..BrokerSettings::default()
+            ..BrokerSettings::crash_safe()
         };
         Kafka { brokers: KafkaBroker::start_cluster(3, &settings), authority }
     }

@@ -28,7 +28,7 @@ fn wait_until_exported(cells: &Cells) {
 #[test]
 #[ignore = "run by `cargo xtask nightly`"]
 fn split_neither_loses_nor_repeats_exported_rows() {
-    let mut broker = KafkaBroker::start();
+    let mut broker = KafkaBroker::start_crash_safe();
     let directory = tempfile::tempdir().unwrap();
     let export = format!(
         "[[export]]\nname = 'all'\nbrokers = '{}'\nstreams = ['decided']\ntopics = {{ decided = 'decided' }}\n\

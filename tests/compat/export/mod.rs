@@ -94,7 +94,7 @@ fn wait_for_progress(server: &Server) {
 
 /// Repeatedly kills the server and the broker under load, then waits for the export to catch up.
 fn run_with_crashes(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
-    let mut broker = KafkaBroker::start();
+    let mut broker = KafkaBroker::start_crash_safe();
     let mut server = start(&broker, mode);
     let mut random = SmallRng::seed_from_u64(rounds);
     for round in 0..rounds {

@@ -169,7 +169,7 @@ struct System {
 
 impl System {
     fn start(settings: &Settings, model: &mut Model) -> System {
-        let broker = KafkaBroker::start();
+        let broker = KafkaBroker::start_crash_safe();
         broker.create_topic(TOPIC, TOPIC_PARTITIONS, &[]);
         let directory = tempfile::tempdir().unwrap();
 

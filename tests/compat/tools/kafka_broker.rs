@@ -23,6 +23,8 @@ const CLUSTER_ID: &str = "dG9sbGdhdGUtdGVzdHMtMQ";
 
 /// The options of a Kafka cluster.
 pub(crate) struct BrokerSettings {
+    /// The directory of the broker's jars.
+    pub(crate) release: &'static str,
     /// The security protocol of the listener `OUTER`, which a [`Link`] leads to.
     pub(crate) protocol: &'static str,
     /// Further lines of `server.properties`.
@@ -35,6 +37,7 @@ pub(crate) struct BrokerSettings {
 impl Default for BrokerSettings {
     fn default() -> BrokerSettings {
         BrokerSettings {
+            release: "kafka-broker",
             protocol: "PLAINTEXT",
             properties: String::new(),
             java_options: Vec::new(),
@@ -43,9 +46,18 @@ impl Default for BrokerSettings {
     }
 }
 
+impl BrokerSettings {
+    /// Returns the settings of brokers that fail during transactions. The latest release can leave those open
+    /// for good (KAFKA-20734).
+    pub(crate) fn crash_safe() -> BrokerSettings {
+        BrokerSettings { release: "kafka-broker-4.2.2", ..BrokerSettings::default() }
+    }
+}
+
 /// A broker that is also a controller, with a temporary data directory. Dropping it kills the process.
 pub(crate) struct KafkaBroker {
     directory: TempDir,
+    release: &'static str,
     java_options: Vec<String>,
     /// The listener without security, which the other brokers use too.
     pub(crate) address: SocketAddr,
@@ -57,6 +69,11 @@ impl KafkaBroker {
     /// Starts a single broker and waits until it responds.
     pub(crate) fn start() -> KafkaBroker {
         KafkaBroker::start_cluster(1, &BrokerSettings::default()).remove(0)
+    }
+
+    /// Starts a single broker with [`BrokerSettings::crash_safe`].
+    pub(crate) fn start_crash_safe() -> KafkaBroker {
+        KafkaBroker::start_cluster(1, &BrokerSettings::crash_safe()).remove(0)
     }
 
     /// Starts brokers whose IDs are their indexes, and waits until they all respond.
@@ -102,7 +119,8 @@ impl KafkaBroker {
             .expect("cannot write the broker configuration");
 
         let java_options = settings.java_options.clone();
-        let broker = KafkaBroker { directory, java_options, address, link, process: None };
+        let release = settings.release;
+        let broker = KafkaBroker { directory, release, java_options, address, link, process: None };
         let mut format = broker.java("kafka.tools.StorageTool");
         format.args(["format", "-t", CLUSTER_ID, "-c", "server.properties"]);
         programs::run(format.args(&settings.format_arguments));
@@ -112,7 +130,7 @@ impl KafkaBroker {
     fn java(&self, class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(super::SHORT_LIVED_JVM).args(&self.java_options);
-        command.args(["-Xmx512m", "-cp"]).arg(super::installed("kafka-broker").join("*")).arg(class);
+        command.args(["-Xmx512m", "-cp"]).arg(super::installed(self.release).join("*")).arg(class);
         command.current_dir(self.directory.path()).stdin(Stdio::null());
         command
     }
