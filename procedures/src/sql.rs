@@ -144,6 +144,17 @@ pub fn broken_by_change(
     Some(SqlError { position: None, ..error })
 }
 
+/// Returns the columns in which the statements of a SQL procedure store personal values unmasked.
+fn unmasked_columns(statements: &[Prepared]) -> BTreeSet<String> {
+    let writes = statements.iter().filter_map(|prepared| prepared.statement.as_write());
+    let writes = Vec::from_iter(writes.map(|write| write.personal_writes()));
+    let personal = BTreeSet::from_iter(writes.iter().flat_map(|write| &write.variables));
+
+    let copies = writes.iter().flat_map(|write| &write.copies);
+    let of_parameters = copies.filter(|(parameter, _)| personal.contains(parameter)).map(|(_, name)| name);
+    writes.iter().flat_map(|write| &write.unmasked_columns).chain(of_parameters).cloned().collect()
+}
+
 /// Returns a warning for each non-materialized view that cannot be planned.
 pub fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
     let errors = catalog
@@ -190,10 +201,7 @@ fn compile_sql(
         personal_reads.merge(prepared.statement.personal_reads(catalog));
     }
 
-    let writes = statements.iter().filter_map(|prepared| prepared.statement.as_write());
-    let unmasked_columns =
-        writes.flat_map(|write| write.personal_writes().unmasked_columns.clone()).collect();
-
+    let unmasked_columns = unmasked_columns(&statements);
     let parameters = declare_parameters(&plans.parameters);
     let mut tables: Vec<_> = statements.iter().map(|prepared| result_columns(&prepared.statement)).collect();
     let headers = tables

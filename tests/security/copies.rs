@@ -146,13 +146,31 @@ fn procedures_cannot_store_personal_values_unmasked() {
         "FOR r IN SELECT * FROM people LOOP INSERT INTO notes VALUES (b); b := a; a := r.email; END LOOP;",
         "DELETE FROM people RETURNING email INTO a; INSERT INTO notes VALUES (a);",
         "INSERT INTO notes VALUES (given); INSERT INTO people (email) VALUES (given);",
+        "INSERT INTO notes VALUES (given); INSERT INTO people (email) VALUES (lower(trim(given)));",
+        "INSERT INTO notes VALUES (given); a := lower(given); b := a; UPDATE people SET email = b;",
+        "INSERT INTO people (email) SELECT e FROM (SELECT given || 'x' AS e) s; INSERT INTO notes VALUES (given);",
     ] {
         let response = create(body);
         assert!(response.contains("NOTES.TEXT would store a personal value unmasked"), "{body}: {response}");
     }
 
-    let in_sql = sql(&server, "admin", "CREATE PROCEDURE q AS INSERT INTO notes SELECT email FROM people");
-    assert!(in_sql.contains("NOTES.TEXT would store"), "{in_sql}");
+    for body in [
+        "INSERT INTO notes SELECT email FROM people",
+        "BEGIN INSERT INTO notes VALUES ('to ' || $1); INSERT INTO people (email) VALUES (lower($1)); END",
+    ] {
+        let response = sql(&server, "admin", &format!("CREATE PROCEDURE q AS {body}"));
+        assert!(response.contains("NOTES.TEXT would store"), "{body}: {response}");
+    }
+
+    // Neither a number that is part of a personal value nor a condition becomes personal.
+    run_sql(
+        &server,
+        "CREATE PROCEDURE guest AS BEGIN
+            INSERT INTO people (id, email) VALUES ($1, 'guest' || CAST($1 AS VARCHAR));
+            UPDATE people SET email = CASE WHEN $2 = 'closed' THEN '' ELSE email END WHERE id = $1;
+            INSERT INTO notes VALUES ($2);
+        END",
+    );
 
     let response =
         create("SELECT phone INTO a FROM people WHERE email = given; INSERT INTO notes VALUES (a);");
@@ -278,9 +296,16 @@ fn erasure_blanks_dead_letters_with_any_spelling_of_a_normalized_key() {
     let invalid = [json!({ "email": spelled }).to_string(), format!("1,{spelled},2"), format!("1,{BOB},2")];
     kafka(&server, "admin").produce("incoming", 0, batch(&invalid, Compression::None, None).into());
 
-    command(&server, &["rules", "erase", "shop", "mailbox", ANN], "");
-    let values = Vec::from_iter(records(&server, "incoming.errors").into_iter().map(|(_, value)| value));
-    assert_eq!(values, ["", "", &invalid[2]]);
+    let values = || Vec::from_iter(records(&server, "incoming.errors").into_iter().map(|(_, value)| value));
+
+    // The second record is not JSON, so it may be that of someone who pays Ann.
+    let text = printed(&command(&server, &["rules", "erase", "shop", "mailbox", ANN], ""), false);
+    assert!(text.contains("at offset 1 of partition 0, which has the key but no readable owner"), "{text}");
+    assert_eq!(values(), ["", &invalid[1], &invalid[2]]);
+
+    let output = command(&server, &["rules", "erase", "shop", "mailbox", ANN, "--unowned-dead-letters"], "");
+    assert!(!printed(&output, output.status.success()).contains("readable owner"));
+    assert_eq!(values(), ["", "", &invalid[2]]);
 }
 
 #[test]
@@ -418,4 +443,37 @@ fn personal_values_are_followed_through_calls_of_policies() {
 
     let response = create("'s'", "INSERT INTO notes VALUES (r.action);");
     assert!(response.contains("CREATE PROCEDURE"), "{response}");
+}
+
+#[test]
+fn copy_by_a_procedure_of_a_schema_file_becomes_personal() {
+    let shell = "echo 'CREATE TABLE people (email VARCHAR(40) PERSONAL);
+        CREATE TABLE notes (text VARCHAR(99), kind VARCHAR(9));
+        CREATE PROCEDURE note AS INSERT INTO notes SELECT email, ? FROM people;' > people.sql";
+    let mut server = Server::with(&Settings { shell, keys: "schema = ['people.sql']", ..secured() });
+    add_user_with(&server, "clerk", &["SQLREAD"]);
+    run_sql(&server, &format!("INSERT INTO people VALUES ('{ANN}')"));
+    post_as_admin(&server, "procedures/note", json!({ "parameters": ["reminder"] }));
+
+    for _ in 0..2 {
+        let [masked, clear] = ["clerk", "admin"].map(|name| sql(&server, name, "SELECT * FROM notes"));
+        assert!(clear.contains(ANN) && !masked.contains(ANN) && masked.contains("reminder"), "{masked}");
+
+        server.kill();
+        server.restart();
+    }
+}
+
+#[test]
+fn erasure_names_a_copy_in_any_text_column_of_a_compiled_schema() {
+    let server = Server::with(&secured());
+    run_sql(
+        &server,
+        "INSERT INTO cards (card_id, name) VALUES (1, 'Ann Lee'), (2, 'Bob Ray');
+        INSERT INTO trains VALUES (1, 'Hired by Ann Lee')",
+    );
+    let erase = |card| command(&server, &["rules", "erase", "transit", "card", card, "--keep-files"], "");
+
+    assert!(printed(&erase("2"), true).contains("CARDS: 1 deleted"));
+    assert!(printed(&erase("1"), false).contains("table TRAINS, which has the key or a personal value"));
 }

@@ -108,6 +108,14 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// What may have copied the subject's data.
+#[derive(Clone, Copy)]
+pub struct CopySources<'a> {
+    pub policies: &'a Policies,
+    /// The tables in which any text column can have a copy.
+    pub untracked_tables: &'a BTreeSet<TableId>,
+}
+
 /// The results of a search for data to erase.
 #[derive(Default)]
 pub struct ErasureMatches {
@@ -122,6 +130,8 @@ pub struct ErasureMatches {
     pub left_in_views: BTreeMap<String, u64>,
     /// The tables, streams, lists and topics with the subject's strings, in rows that may be someone else's.
     pub strays: BTreeSet<String>,
+    /// The places of the dead letters that have the subject's key, but no readable owner.
+    pub unowned_records: BTreeSet<String>,
     /// The dead-letter topics that could not be searched, each with the reason.
     pub unread_topics: BTreeMap<String, String>,
     /// The number of rows per stream that have personal data of an entity that can no longer be identified.
@@ -183,7 +193,7 @@ struct Search<'a, 'v> {
 /// Fails if the entity is unknown, the key is invalid, or `progress` cancels the search.
 pub fn run(
     snapshot: &HistorySnapshot<'_>,
-    policies: &Policies,
+    CopySources { policies, untracked_tables }: CopySources<'_>,
     pack: &PackDef,
     Subject { entity, key, texts }: &mut Subject<'_>,
     now_us: i64,
@@ -226,7 +236,7 @@ pub fn run(
 
             search.pack(policies, scope)?;
             if std::ptr::eq(scope, &own) {
-                search.verify(policies, scope, &searched)?;
+                search.verify(CopySources { policies, untracked_tables }, scope, &searched)?;
             }
             matches = search.matches;
         }
@@ -271,7 +281,7 @@ impl<'v> Search<'_, 'v> {
     /// Looks for the data that an erasure cannot remove, once nothing else is left.
     fn verify(
         &mut self,
-        policies: &Policies,
+        sources: CopySources<'_>,
         scope: &Scope<'_>,
         searched: &BTreeSet<TableId>,
     ) -> Result<(), Abort> {
@@ -279,7 +289,7 @@ impl<'v> Search<'_, 'v> {
             return Ok(());
         }
 
-        self.strays(policies, scope, searched)?;
+        self.strays(sources, scope, searched)?;
         self.audit_log()
     }
 

@@ -188,6 +188,8 @@ pub(crate) struct Value {
     pub(crate) carries_token: bool,
     /// See [`Column::is_personal`].
     pub(crate) is_personal: bool,
+    /// See [`Column::variables`].
+    pub(crate) variables: Vec<Slot>,
 }
 
 impl Value {
@@ -200,6 +202,7 @@ impl Value {
             is_token: false,
             carries_token: false,
             is_personal: false,
+            variables: Vec::new(),
         }
     }
 }

@@ -15,7 +15,7 @@ pub use shared::SharedRegistry;
 use crate::privileges::Permission;
 use rustc_hash::FxHashMap;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -142,7 +142,7 @@ enum Origin {
 pub enum WriteClass {
     /// Rules, and the system procedures that keep them running. They may use all memory.
     Decision,
-    /// A stored procedure, which may decide too. It may use all memory unless a call adds much data.
+    /// A stored procedure, which may decide too. Its small calls get a share of the reserve.
     Procedure,
     /// A write that only stores a client's data.
     Load,
@@ -700,6 +700,24 @@ impl Registry {
     pub fn tables_of(&self, schema: usize) -> Vec<TableId> {
         let number = |table: &String| self.catalog.find(table).unwrap_or(TableId::MAX);
         self.schemas[schema].tables.iter().map(number).collect()
+    }
+
+    /// Returns the tables into which compiled procedures can copy the personal data of a pack's entities. No
+    /// plan shows where they do.
+    pub fn tables_with_untracked_copies(&self, pack: &str) -> BTreeSet<TableId> {
+        let policies = self.policies.iter().filter(|policy| policy.id.pack == pack);
+        let event_tables = Vec::from_iter(policies.map(|policy| policy.event.table));
+
+        let mut untracked = BTreeSet::new();
+        for schema in &self.schemas[1..] {
+            let tables = Vec::from_iter(schema.tables.iter().filter_map(|name| self.catalog.find(name)));
+            let has_personal = tables.iter().any(|id| self.catalog.table(*id).has_personal());
+            if has_personal && tables.iter().any(|id| event_tables.contains(id)) {
+                untracked.extend(tables);
+            }
+        }
+
+        untracked
     }
 
     /// Returns a copy with an empty catalog, for use during startup. Clients cannot call procedures until the

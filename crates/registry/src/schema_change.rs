@@ -257,7 +257,7 @@ impl SchemaChange {
         }
 
         let after = derived::with_token_columns(&before, Arc::new(after).into())?;
-        let after = derived::with_personal_columns(after);
+        let after = derived::with_personal_columns(after, declared.is_some().then_some(registry));
         let after = derived::with_derived_tables(&before, after);
         SchemaChange::validated(registry, before, after, declared, now_us)
     }

@@ -261,6 +261,9 @@ pub struct Column {
     /// Whether the value derives from a `PERSONAL` column. Only planning needs it.
     #[serde(skip)]
     pub is_personal: bool,
+    /// The variables or parameters of a stored procedure from which the value derives. Likewise.
+    #[serde(skip)]
+    pub variables: Vec<usize>,
 }
 
 impl Column {
@@ -272,6 +275,7 @@ impl Column {
             is_integral: false,
             carries_token: false,
             is_personal: false,
+            variables: Vec::new(),
         }
     }
 

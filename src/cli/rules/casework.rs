@@ -66,6 +66,9 @@ pub(super) enum Casework {
         /// erasures
         #[arg(long)]
         keep_files: bool,
+        /// Also blank the dead letters that contain the key but have no readable owner
+        #[arg(long)]
+        unowned_dead_letters: bool,
         #[command(flatten)]
         api: Api,
     },
@@ -241,8 +244,8 @@ impl Casework {
                     format!("{} evaluated, {} changed", result.entities, result.changed)
                 })
             }
-            Casework::Erase { pack, entity, key, keep_files, api } => {
-                let body = Erasure { entity, key, keep_files };
+            Casework::Erase { pack, entity, key, keep_files, unowned_dead_letters, api } => {
+                let body = Erasure { entity, key, keep_files, unowned_dead_letters };
                 let response = api.post(&path(&["packs", &pack, "erase"]), &body);
                 let response = response.context("the erasure is not complete")?;
                 api.print(&response, erasure)

@@ -139,7 +139,7 @@ impl Search<'_, '_> {
                 let table = policy.event.table;
                 let definition = self.snapshot.catalog().table(table);
                 let mut own = Sorter::new(&self.snapshot.scratch);
-                self.own_events(table, scope, |row| own.insert(hash(definition, row, &in_table), &[]))?;
+                self.own_rows(table, scope, |row| own.insert(hash(definition, row, &in_table), &[]))?;
                 links.push(EventLink { table, in_stream, in_table, omits_key, own: own.finish() });
             }
         }
@@ -147,8 +147,8 @@ impl Search<'_, '_> {
         Ok(Ownership { stream, key: self.key.clone(), key_columns, links })
     }
 
-    /// Visits the subject's rows in an event table.
-    pub(super) fn own_events(
+    /// Visits the subject's rows in a table.
+    pub(super) fn own_rows(
         &mut self,
         id: TableId,
         scope: &Scope<'_>,

@@ -13,6 +13,8 @@ const SEPARATORS: [char; 7] = [',', ';', '|', '"', '\t', '\r', '\n'];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Own,
+    /// The record has the subject's key, but nothing shows whose it is.
+    Unowned,
     /// The record has the subject's key or personal strings, but may be someone else's.
     Stray,
     Unrelated,
@@ -53,7 +55,7 @@ impl RecordFilter {
         let parts = Vec::from_iter(other_parts.chain([value]).map(Content::new));
         let mentions_key = parts.iter().any(|part| self.mentions_key(part));
         match (owners.is_empty(), mentions_key) {
-            (true, true) => Relation::Own,
+            (true, true) => Relation::Unowned,
             (true, false) if parts.iter().any(|part| self.mentions_text(part)) => Relation::Stray,
             (false, true) => Relation::Stray,
             (_, false) => Relation::Unrelated,
@@ -129,7 +131,7 @@ mod tests {
     use super::{Relation::*, *};
 
     #[test]
-    fn only_records_that_name_no_other_entity_are_the_subjects() {
+    fn only_records_that_name_the_subject_as_their_owner_are_its_own() {
         let filter = RecordFilter {
             keys: BTreeSet::from(["7", "ann@a.example", "josé/1"].map(String::from)),
             normalizers: Vec::new(),
@@ -141,9 +143,9 @@ mod tests {
             (r#"{"ACCOUNT": 7}"#, Own),
             (r#"{"account": "7"}"#, Own),
             (r#"{"account": "jos\u00e9\/1"}"#, Own),
-            (r#"{"payer": {"id": "jos\u00e9\/1"}, "cents": "#, Own),
-            ("1,ann@a.example,2", Own),
-            ("\0\0\0\0\x01Bann@a.exampleZ", Own),
+            (r#"{"payer": {"id": "jos\u00e9\/1"}, "cents": "#, Unowned),
+            ("1,ann@a.example,2", Unowned),
+            ("\0\0\0\0\x01Bann@a.exampleZ", Unowned),
             (r#"{"account": 8, "payee": "ann@a.example"}"#, Stray),
             (r#"{"email": "Bob@a.example"}"#, Stray),
             (r#"{"email": "bob@a.example", "account": " "}"#, Stray),
@@ -157,6 +159,6 @@ mod tests {
 
         let key = || [&b"ann@a.example"[..]].into_iter();
         let relation = |value: &'static str| filter.relation(value.as_bytes(), key(), Vec::new());
-        assert_eq!(["", r#"{"account": 8}"#].map(relation), [Own, Stray]);
+        assert_eq!(["", r#"{"account": 8}"#].map(relation), [Unowned, Stray]);
     }
 }

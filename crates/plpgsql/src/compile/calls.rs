@@ -155,7 +155,7 @@ impl Compiler<'_> {
 
         let results = routine.columns.iter().map(|column| {
             let slot = self.allocate_for(column)?;
-            self.track_personal_assignment(Binding::Scalar(slot), column.is_personal);
+            self.track_personal_assignment(Binding::Scalar(slot), column.is_personal, &column.variables);
             Ok(slot)
         });
         results.collect()

@@ -246,7 +246,7 @@ impl Compiler<'_> {
                 array.sql_type.element().ok_or_else(|| error_at(first, "FOREACH needs an array"))?;
             self.require_plain(target, binding)?;
             self.check_token_loss(target, binding, array.carries_token)?;
-            self.track_personal_assignment(binding, array.is_personal);
+            self.track_personal_assignment(binding, array.is_personal, &array.variables);
             Ok(Iteration::Elements(self.target(target, binding, element)?, array))
         } else if !cursor.accept("FOR") {
             Ok(Iteration::While(Value::new(Expression::literal(Datum::Boolean(true)), SqlType::Boolean)))

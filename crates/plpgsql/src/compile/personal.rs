@@ -1,10 +1,11 @@
 //! Tracking of the variables that hold personal data. The planner follows it inside SQL statements.
 //!
 //! A variable is personal everywhere if any assignment makes it so, because a loop can run that one first.
+//! A parameter is personal if its value reaches a personal column, also through other variables.
 
-use super::{Binding, Compiler, token_type::variable_of};
+use super::{Binding, Compiler};
 use crate::program::{Slot, Value};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::catalog::TableId;
 use tollgate_sql::Write;
 
@@ -14,6 +15,10 @@ pub(super) struct PersonalVariables {
     slots: BTreeSet<Slot>,
     /// The variables that statements of this compilation have read as not personal.
     assumed_public: BTreeSet<Slot>,
+    /// The variables from which this compilation has assigned to each variable.
+    sources: BTreeMap<Slot, BTreeSet<Slot>>,
+    /// The variables whose values this compilation has stored in personal columns.
+    stored: Vec<Slot>,
 }
 
 impl PersonalVariables {
@@ -28,16 +33,25 @@ impl PersonalVariables {
 
     /// Ends a compilation. Returns `false` if it must be repeated, because it read a variable before that was
     /// known to be personal.
-    pub(super) fn settle(&mut self) -> bool {
+    pub(super) fn settle(&mut self, parameters: usize) -> bool {
+        while let Some(slot) = self.stored.pop() {
+            self.slots.extend((slot < parameters).then_some(slot));
+            self.stored.extend(self.sources.remove(&slot).unwrap_or_default());
+        }
+
         std::mem::take(&mut self.assumed_public).is_disjoint(&self.slots)
     }
 }
 
 impl Compiler<'_> {
     /// Records the assignment of a value to a variable.
-    pub(super) fn track_personal_assignment(&self, binding: Binding, is_personal: bool) {
-        if is_personal && let Binding::Scalar(slot) = binding {
-            self.personal.borrow_mut().slots.insert(slot);
+    pub(super) fn track_personal_assignment(&self, binding: Binding, is_personal: bool, sources: &[Slot]) {
+        let Binding::Scalar(slot) = binding else { return };
+
+        let mut personal = self.personal.borrow_mut();
+        personal.sources.entry(slot).or_default().extend(sources);
+        if is_personal {
+            personal.slots.insert(slot);
         }
     }
 
@@ -52,17 +66,14 @@ impl Compiler<'_> {
             let names = unmasked.map(|(table, column)| format!("{}.{}", table.name, column.name));
             self.program.unmasked_columns.extend(names);
         } else if !stored_in.is_empty() && columns.into_iter().all(|(_, column)| column.personal) {
-            let parameters = self.program.signature.parameters.len();
-            self.personal.borrow_mut().slots.extend(variable_of(value).filter(|slot| *slot < parameters));
+            self.personal.borrow_mut().stored.extend(&value.variables);
         }
     }
 
-    /// Records what a statement stores. A parameter is personal if a personal column stores it.
+    /// Records what a statement stores.
     pub(super) fn track_personal_write(&mut self, write: &Write) {
         let writes = write.personal_writes();
         self.program.unmasked_columns.extend(writes.unmasked_columns.iter().cloned());
-
-        let parameters = self.program.signature.parameters.len();
-        self.personal.borrow_mut().slots.extend(writes.variables.iter().filter(|slot| **slot < parameters));
+        self.personal.borrow_mut().stored.extend(&writes.variables);
     }
 }

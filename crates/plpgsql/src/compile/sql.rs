@@ -234,8 +234,18 @@ impl Compiler<'_> {
         let is_token = column.declared == Some(TOKEN);
         let carries_token = column.carries_token;
         let is_personal = column.is_personal;
+        let variables = column.variables.clone();
         let source = prepared.as_expression().map_or(Source::Query(prepared), Source::Simple);
-        Ok(Value { source, guards, casts: Vec::new(), sql_type, is_token, carries_token, is_personal })
+        Ok(Value {
+            source,
+            guards,
+            casts: Vec::new(),
+            sql_type,
+            is_token,
+            carries_token,
+            is_personal,
+            variables,
+        })
     }
 
     /// Compiles an expression and converts it as an assignment does.

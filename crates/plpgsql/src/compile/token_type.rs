@@ -91,7 +91,7 @@ impl Compiler<'_> {
     }
 }
 
-pub(super) fn variable_of(value: &Value) -> Option<Slot> {
+fn variable_of(value: &Value) -> Option<Slot> {
     match &value.source {
         Source::Simple(expression) => expression.as_variable(),
         Source::Query(_) => None,

@@ -341,7 +341,7 @@ impl Compiler<'_> {
             expect_assignment(cursor)?;
             let value = self.value_as(cursor, &[], element)?;
             self.check_token_loss(first, binding, value.carries_token)?;
-            self.track_personal_assignment(binding, value.is_personal);
+            self.track_personal_assignment(binding, value.is_personal, &value.variables);
 
             let mut array = self.target(first, binding, self.scalars[slot].sql_type)?;
             array.modifier = array.modifier.map(|(modifier, _)| (modifier, element));
@@ -359,7 +359,7 @@ impl Compiler<'_> {
             Binding::Scalar(slot) => {
                 let mut value = self.value_as(cursor, &[], self.scalars[slot].sql_type)?;
                 self.check_token_assignment(first, slot, &value)?;
-                self.track_personal_assignment(binding, value.is_personal);
+                self.track_personal_assignment(binding, value.is_personal, &value.variables);
                 value.guards.extend(self.scalars[slot].guard.clone());
                 Action::Assign(self.target(first, binding, value.sql_type)?, value)
             }
@@ -450,7 +450,7 @@ impl Compiler<'_> {
 
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
             self.check_token_loss(token, binding, column.carries_token)?;
-            self.track_personal_assignment(binding, column.is_personal);
+            self.track_personal_assignment(binding, column.is_personal, &column.variables);
             if !is_token(column) {
                 self.require_plain(token, binding)?;
             }

@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use tollgate_procedures::{Procedure, sql};
 use tollgate_rules::{CompiledCatalog, formats::tokens::TokenKey, runtime::callee};
-use tollgate_schema::catalog::{Catalog, ProcedureDecl};
+use tollgate_schema::catalog::{Catalog, ProcedureDecl, TableId};
 
 impl Registry {
     /// Sets the key that tokenizes the arguments of a policy call in a procedure, unless one is already set.
@@ -58,6 +58,21 @@ impl Registry {
 
         self.sql_errors = errors;
         procedures
+    }
+
+    /// Returns the columns in which the procedures of `catalog` store personal values unmasked.
+    pub(crate) fn unmasked_columns(&self, catalog: &CompiledCatalog) -> Vec<(TableId, usize)> {
+        let policies = catalog.policies();
+        let resolver = &|name: &str| callee::resolve(&policies, &self.token_key, name);
+        let plan = |declared| sql::procedure(declared, catalog, resolver)?.ok();
+        let locate = |name: String| {
+            let (table, column) = name.split_once('.')?;
+            let id = catalog.find(table)?;
+            Some((id, catalog.table(id).column(column)?))
+        };
+
+        let procedures = catalog.procedures.iter().filter_map(plan);
+        procedures.flat_map(|procedure| procedure.unmasked_columns).filter_map(locate).collect()
     }
 
     /// Checks that a requested schema change does not break procedures or views. Breakage caused by

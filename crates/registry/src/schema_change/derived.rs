@@ -2,6 +2,7 @@
 //! a catalog's rules.
 
 use super::SchemaChangeError;
+use crate::Registry;
 use std::sync::Arc;
 use tollgate_rules::{
     CompiledCatalog,
@@ -54,14 +55,25 @@ pub(super) fn with_token_columns(
 }
 
 /// Returns the columns in which policies store personal data, although they are not `PERSONAL`.
-pub(super) fn unmarked_personal_columns(catalog: &CompiledCatalog) -> Vec<(TableId, usize)> {
-    masking::unmarked_columns(&Vec::from_iter(catalog.policies().iter().cloned()), catalog)
+///
+/// At startup, `procedures` adds the columns in which procedures do so. DDL fails instead, but a server must
+/// start with its stored procedures and schema files.
+pub(super) fn unmarked_personal_columns(
+    catalog: &CompiledCatalog,
+    procedures: Option<&Registry>,
+) -> Vec<(TableId, usize)> {
+    let mut columns = masking::unmarked_columns(&Vec::from_iter(catalog.policies().iter().cloned()), catalog);
+    columns.extend(procedures.into_iter().flat_map(|registry| registry.unmasked_columns(catalog)));
+    columns
 }
 
-/// Returns `after` with the attribute `PERSONAL` for the columns in which policies store personal data.
-pub(super) fn with_personal_columns(mut after: CompiledCatalog) -> CompiledCatalog {
+/// Returns `after` with the attribute `PERSONAL` for its [`unmarked_personal_columns`].
+pub(super) fn with_personal_columns(
+    mut after: CompiledCatalog,
+    procedures: Option<&Registry>,
+) -> CompiledCatalog {
     // Other policies can read a new personal column, and copy it to further columns.
-    while let unmarked @ [_, ..] = &unmarked_personal_columns(&after)[..] {
+    while let unmarked @ [_, ..] = &unmarked_personal_columns(&after, procedures)[..] {
         let marked = CompiledCatalog::from(Arc::new(after.with_personal_columns(unmarked)));
 
         // A deployed pack must keep compiling. The copy is then reported as a mistake instead.

@@ -129,7 +129,8 @@ impl SchemaChange {
 
         // An earlier release may have left the copies of personal columns unmasked.
         let _models = stored_models::load(store);
-        if is_unchanged && super::derived::unmarked_personal_columns(&before.clone().into()).is_empty() {
+        let unmarked = || super::derived::unmarked_personal_columns(&before.clone().into(), Some(registry));
+        if is_unchanged && unmarked().is_empty() {
             return Ok(None);
         }
 

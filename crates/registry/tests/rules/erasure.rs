@@ -16,8 +16,9 @@ impl Harness {
         let mut delete = |call: erasure::Erase| self.0.call_system(&call);
 
         let subject = &mut erasure::Subject::new(subject.0, subject.1);
+        let sources = erasure::CopySources { policies: &policies, untracked_tables: &Default::default() };
         let found =
-            erasure::run(&history, &policies, pack, subject, now_us, &mut delete, &mut NoProgress).unwrap();
+            erasure::run(&history, sources, pack, subject, now_us, &mut delete, &mut NoProgress).unwrap();
         found.in_tables.into_keys().collect()
     }
 }

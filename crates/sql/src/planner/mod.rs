@@ -252,6 +252,8 @@ struct State {
     /// The slots whose values derive from personal columns (see [`personal_flow`]).
     personal_slots: Slots,
     personal_writes: personal_flow::PersonalWrites,
+    /// The result of [`Planner::source_parameters`] for each computed slot.
+    source_parameters: std::collections::BTreeMap<Slot, Slots>,
 }
 
 #[derive(Default)]
@@ -321,6 +323,7 @@ impl Field {
             is_integral: self.is_integral,
             carries_token: false,
             is_personal: false,
+            variables: Vec::new(),
         }
     }
 }

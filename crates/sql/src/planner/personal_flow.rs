@@ -2,11 +2,15 @@
 //!
 //! A condition does not make a value personal, and neither does a count. Otherwise no statement could select
 //! rows by a personal column.
+//!
+//! A procedure's parameter is personal if a personal column stores it. That may be a later statement, so each
+//! write also records which parameters or variables it stores.
 
-use super::{Planner, type_error};
+use super::{Planner, State, token_flow::is_textual, type_error};
 use crate::{
+    SqlType,
     error::Result,
-    expression::{Expr, Slot, SubqueryUse},
+    expression::{Expr, Slot, Slots, SubqueryUse},
 };
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId},
@@ -27,17 +31,49 @@ impl Planner<'_> {
 
     /// Returns whether a value derives from a personal column.
     pub(super) fn is_personal(&self, expr: &Expr) -> bool {
-        let is_personal = |part: &Expr| self.is_personal(part);
-        match expr {
-            _ if self.state.personal_slots.is_empty() => false,
-            Expr::Slot(slot) => self.state.personal_slots.contains(slot),
-            Expr::Subquery(SubqueryUse::Exists, _) => false,
-            Expr::Subquery(_, subquery) => subquery.column.is_some_and(|slot| is_personal(&Expr::Slot(slot))),
-            Expr::Case(parts) => parts.iter().skip(1).step_by(2).chain(parts.last()).any(is_personal),
-            Expr::Compare(..) | Expr::Identical(_) | Expr::IsNull(_) => false,
-            Expr::Any(..) | Expr::In(..) | Expr::InSubquery(..) => false,
-            _ => expr.operands().iter().any(is_personal),
+        let personal = &self.state.personal_slots;
+        !personal.is_empty() && any_source(expr, &mut |slot| personal.contains(&slot))
+    }
+
+    /// Records that a slot is computed from `source`.
+    pub(super) fn track_personal_source(&mut self, slot: Slot, source: &Expr) {
+        if self.is_personal(source) {
+            self.state.personal_slots.insert(slot);
         }
+
+        let parameters = self.source_parameters(source);
+        if !parameters.is_empty() {
+            self.state.source_parameters.entry(slot).or_default().extend(parameters);
+        }
+    }
+
+    /// Returns the parameters of a stored procedure's statement from which a value derives. One that is not
+    /// text counts only if it is unchanged, so that adding an amount to a personal balance leaves it public.
+    pub(super) fn source_parameters(&self, expr: &Expr) -> Slots {
+        let mut found = Slots::new();
+        if !self.context.is_stored_procedure {
+            return found;
+        }
+
+        let State { parameters, source_parameters, .. } = &self.state;
+        any_source(expr, &mut |slot| {
+            found.extend((slot < parameters.len()).then_some(slot));
+            found.extend(source_parameters.get(&slot).into_iter().flatten());
+            false
+        });
+
+        if !matches!(expr, Expr::Slot(_)) {
+            let may_be_text = |sql_type| sql_type == SqlType::Unknown || is_textual(sql_type);
+            found.retain(|slot| may_be_text(parameters[*slot].sql_type));
+        }
+
+        found
+    }
+
+    /// Implements [`Column::variables`](crate::Column::variables).
+    pub(super) fn source_variables(&self, expr: &Expr) -> Vec<usize> {
+        let variable_of = |slot: Slot| self.variables.get(slot).map_or(slot, |variable| variable.slot);
+        self.source_parameters(expr).into_iter().map(variable_of).collect()
     }
 
     /// Checks that a column may store a value.
@@ -47,27 +83,43 @@ impl Planner<'_> {
         table: &TableDef,
         column: &ColumnDef,
     ) -> Result<()> {
+        let variables = self.source_variables(expr);
         if column.personal {
-            if let Expr::Slot(slot) = expr
-                && let Some(variable) = self.variables.get(*slot)
-            {
-                self.state.personal_writes.variables.push(variable.slot);
-            }
+            self.state.personal_writes.variables.extend(variables);
             return Ok(());
         }
 
         // A token does not reveal its number.
-        if column.is_token() || !self.is_personal(expr) {
+        if column.is_token() {
             return Ok(());
         }
 
-        let target = format!("{}.{}", table.name, column.name);
+        let target = || format!("{}.{}", table.name, column.name);
+        self.state.personal_writes.copies.extend(variables.into_iter().map(|variable| (variable, target())));
+        if !self.is_personal(expr) {
+            return Ok(());
+        }
         if !self.context.is_stored_procedure {
-            return Err(type_error(unmasked_copy(&target)));
+            return Err(type_error(unmasked_copy(&target())));
         }
 
-        self.state.personal_writes.unmasked_columns.push(target);
+        self.state.personal_writes.unmasked_columns.push(target());
         Ok(())
+    }
+}
+
+/// Visits the slots whose values can show in that of `expr`, until `is_found` returns `true`.
+fn any_source(expr: &Expr, is_found: &mut dyn FnMut(Slot) -> bool) -> bool {
+    match expr {
+        Expr::Slot(slot) => is_found(*slot),
+        Expr::Subquery(SubqueryUse::Exists, _) => false,
+        Expr::Subquery(_, subquery) => subquery.column.is_some_and(is_found),
+        Expr::Case(parts) => {
+            parts.iter().skip(1).step_by(2).chain(parts.last()).any(|part| any_source(part, is_found))
+        }
+        Expr::Compare(..) | Expr::Identical(_) | Expr::IsNull(_) => false,
+        Expr::Any(..) | Expr::In(..) | Expr::InSubquery(..) => false,
+        _ => expr.operands().iter().any(|part| any_source(part, is_found)),
     }
 }
 
@@ -76,8 +128,10 @@ impl Planner<'_> {
 pub struct PersonalWrites {
     /// The columns that receive personal values without being `PERSONAL`, as `TABLE.COLUMN`.
     pub unmasked_columns: Vec<String>,
-    /// The slots of the variables that are stored unchanged in a `PERSONAL` column.
+    /// The variables whose values are stored in a `PERSONAL` column.
     pub variables: Vec<usize>,
+    /// The variables whose values are stored in another column, each with that column.
+    pub copies: Vec<(usize, String)>,
 }
 
 /// Returns the error for storing a personal value in `column`, which is not `PERSONAL`.

@@ -75,9 +75,7 @@ impl Planner<'_> {
             if self.carries_token(source, sql_type) {
                 self.mark_carrier(slot);
             }
-            if self.is_personal(source) {
-                self.state.personal_slots.insert(slot);
-            }
+            self.track_personal_source(slot, source);
         }
     }
 
@@ -97,6 +95,7 @@ impl Planner<'_> {
         Column {
             carries_token: self.carries_token(&Expr::Slot(field.slot), field.sql_type),
             is_personal: self.is_personal(&Expr::Slot(field.slot)),
+            variables: self.source_variables(&Expr::Slot(field.slot)),
             ..field.column()
         }
     }
@@ -169,7 +168,7 @@ pub(super) fn cast_operand(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-fn is_textual(sql_type: SqlType) -> bool {
+pub(super) fn is_textual(sql_type: SqlType) -> bool {
     let scalar = sql_type.element().unwrap_or(sql_type);
     scalar.is_string() || matches!(scalar, SqlType::Json | SqlType::Jsonb)
 }

@@ -26,8 +26,13 @@ use tollgate_schema::catalog::TopicSource;
 const STRAYS_MAX: usize = 20;
 
 impl Job {
-    /// Blanks the matching records of all dead-letter topics, and adds the results to `matches`.
-    pub(super) fn blank_dead_letters(&mut self, matches: &mut ErasureMatches) -> Result<()> {
+    /// Blanks the matching records of all dead-letter topics, and adds the results to `matches`. Those
+    /// that are [unowned](Relation::Unowned) are only named, unless `blanks_unowned` is set.
+    pub(super) fn blank_dead_letters(
+        &mut self,
+        matches: &mut ErasureMatches,
+        blanks_unowned: bool,
+    ) -> Result<()> {
         let (views, registry) = self.snapshot()?;
         let mut topics = self.dead_letter_topics(&registry, &matches.records);
         let Some(table) = registry.catalog().find("TOLLGATE_BATCHES") else { return Ok(()) };
@@ -44,7 +49,7 @@ impl Job {
 
                 // An outage of the schema registry must not keep the rest from being erased.
                 let Findings { replacement, strays } =
-                    match search(stored.batch(), &matches.records, key_fields) {
+                    match search(stored.batch(), &matches.records, blanks_unowned, key_fields) {
                         Err(error) if error.is::<SchemasError>() => {
                             matches.unread_topics.insert(name.clone(), error.to_string());
                             topics.remove(&stored.topic());
@@ -52,10 +57,12 @@ impl Job {
                         }
                         findings => findings?,
                     };
-                for distance in strays {
+                for (distance, relation) in strays {
                     let part = stored.part();
                     let offset = stored.next_offset() - distance;
-                    matches.strays.insert(if matches.strays.len() < STRAYS_MAX {
+                    let is_unowned = relation == Relation::Unowned;
+                    let places = if is_unowned { &mut matches.unowned_records } else { &mut matches.strays };
+                    places.insert(if places.len() < STRAYS_MAX {
                         format!("topic {name} at offset {offset} of partition {part}")
                     } else {
                         format!("topic {name}, in a further record")
@@ -123,13 +130,14 @@ struct Topic {
 struct Findings {
     /// A batch in which the matching records are empty, and their number. `None` if none match.
     replacement: Option<(Bytes, u64)>,
-    /// The distance of each [stray](Relation::Stray) from the offset that follows the batch.
-    strays: Vec<i64>,
+    /// The related records that stay, each with its distance from the offset that follows the batch.
+    strays: Vec<(i64, Relation)>,
 }
 
 fn search(
     bytes: &[u8],
     filter: &RecordFilter,
+    blanks_unowned: bool,
     mut key_fields: impl FnMut(&Record) -> Result<Vec<Json>, SchemasError>,
 ) -> Result<Findings> {
     let Some(batch) = Batches::new(Bytes::copy_from_slice(bytes)).next().transpose()? else {
@@ -149,15 +157,15 @@ fn search(
         let header_values = headers.iter().map(|header| &header.value);
         let other_parts = header_values.chain([&key]).flatten().map(|part| &part[..]);
         let relation = filter.relation(value.as_deref().unwrap_or_default(), other_parts, key_fields);
-        if relation == Relation::Own {
+        if relation == Relation::Own || relation == Relation::Unowned && blanks_unowned {
             let headers = &[("tollgate.erased", Some(&b"true"[..]))];
             writer.push(&NewRecord { timestamp_ms, key: None, value: None, headers });
             count += 1;
             continue;
         }
 
-        if relation == Relation::Stray {
-            strays.push(i64::from(batch.head.last_offset_delta - offset_delta) + 1);
+        if relation != Relation::Unrelated {
+            strays.push((i64::from(batch.head.last_offset_delta - offset_delta) + 1, relation));
         }
 
         let names = Vec::from_iter(headers.iter().map(|header| String::from_utf8_lossy(&header.key)));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, mem::take};
 use tollgate_analysis::{
     HistorySnapshot, Progress,
-    erasure::{self, Erase, ErasureMatches, Subject},
+    erasure::{self, CopySources, Erase, ErasureMatches, Subject},
 };
 use tollgate_cluster::consensus::Consensus;
 use tollgate_procedures::Abort;
@@ -31,6 +31,9 @@ pub struct Erasure {
     /// entities.
     #[serde(default)]
     pub keep_files: bool,
+    /// Whether to blank the dead letters that contain the key but have no readable owner.
+    #[serde(default)]
+    pub unowned_dead_letters: bool,
 }
 
 /// The data that an erasure removed.
@@ -73,7 +76,7 @@ impl Job {
                 continue;
             }
 
-            self.blank_dead_letters(&mut matches)?;
+            self.blank_dead_letters(&mut matches, request.unowned_dead_letters)?;
             add_counts(&mut blanked, take(&mut matches.blanked));
 
             let unreachable_nodes = if request.keep_files { Vec::new() } else { self.purge()? };
@@ -104,7 +107,9 @@ impl Job {
             result.map_err(|error| Abort::user(failure.insert(error).to_string()))
         };
 
-        erasure::run(&history, registry.policies(), pack, subject, clock::wall_us(), &mut delete, self)
+        let untracked_tables = &registry.tables_with_untracked_copies(&pack.name);
+        let sources = CopySources { policies: registry.policies(), untracked_tables };
+        erasure::run(&history, sources, pack, subject, clock::wall_us(), &mut delete, self)
             .map_err(|error| failure.unwrap_or_else(|| error.into()))
     }
 
@@ -164,6 +169,12 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
              someone else's, because a repeated erasure knows only the key"
         )
     });
+    let unowned = matches.unowned_records.iter().map(|place| {
+        format!(
+            "possibly {place}, which has the key but no readable owner; unless it is someone else's, erase \
+             again with --unowned-dead-letters"
+        )
+    });
     let topics = matches.unread_topics.iter().map(|(topic, reason)| {
         format!("possibly topic {topic}, whose records cannot be read now ({reason}); erase again later")
     });
@@ -180,7 +191,7 @@ fn check_nothing_remains(matches: &ErasureMatches, unreachable_nodes: &[String])
         format!("the files of node {node}, which is unreachable; it rewrites them when it rejoins")
     });
 
-    let in_rows = views.chain(held_back).chain(strays).chain(topics).chain(streams);
+    let in_rows = views.chain(held_back).chain(strays).chain(unowned).chain(topics).chain(streams);
     let mut remains = Vec::from_iter(in_rows.chain(policies).chain(nodes));
     if let rows @ 1.. = matches.left_in_audit_log {
         remains.push(format!("the audit log, in {rows} of its rows, which cannot be changed"));

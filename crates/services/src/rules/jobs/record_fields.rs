@@ -46,7 +46,7 @@ impl Layout {
                 let name = PolicyName { pack: pack.to_string(), policy: policy.to_string() };
                 registry.policies().find(&name).ok()?.trigger.procedure.clone()
             }
-            // Such a record names no second party.
+            // Such records have no columns.
             ImportTarget::Labels(_) | ImportTarget::List(_) => return None,
         };
 

@@ -106,7 +106,8 @@ impl<'a> Planner<'a> {
 
             let carries_token = self.carries_token(&typed.expr, sql_type);
             let is_personal = self.is_personal(&typed.expr);
-            let column = Column::new(name, sql_type);
+            let column =
+                Column { variables: self.source_variables(&typed.expr), ..Column::new(name, sql_type) };
             columns.push(Column { declared: typed.declared, carries_token, is_personal, ..column });
             values.push(typed.expr);
         }
