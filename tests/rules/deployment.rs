@@ -532,6 +532,7 @@ fn retry_by_event_id_gets_its_decision_after_bounds_and_defaults_change() {
         deploy(100, "app");
         assert_eq!([pay(1, 500, 1), pay(2, 1, 500)], originals);
         assert_eq!(pay(1, 50, 1).0, 409);
+        assert_eq!(pay(1, 500, 2).1.contains("which earlier rules computed"), fee == "tip");
 
         for (field, (status, body)) in [("cents", pay(3, 500, 1)), ("extra", pay(4, 1, 500))] {
             assert!(status == 422 && body.contains(field) && body.contains("less than 100"), "{body}");

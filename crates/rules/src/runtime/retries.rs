@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     formats::event_parameters::Event,
-    model::{DecisionId, EventTable, Policy},
+    model::{DecisionId, Policy, PolicyId},
 };
 use tollgate_cel::is_blank;
 use tollgate_procedures::abort::Abort;
@@ -49,7 +49,7 @@ pub(super) fn check(
 
     match first {
         None if !policy.shares_event_ids() => Ok(Precedent::None),
-        Some(first) if first.is_by(policy) => retry(&policy.event, event, id, first),
+        Some(first) if first.is_by(policy) => retry(policy, event, id, first),
         first => check_further(policy, partitions, home, event, (id, first)),
     }
 }
@@ -66,13 +66,13 @@ fn check_further(
     let id = policy.further_decision_id(&first_id);
     if let Some(own) = find(policy, partitions, home, &id, None)? {
         event.id = Some(id);
-        return retry(&policy.event, event, id, own);
+        return retry(policy, event, id, own);
     }
 
     match first {
         None => Ok(Precedent::None),
         // The only policy of a table succeeds its former ones, so that renaming it decides nothing twice.
-        Some(first) if !policy.shares_event_ids() => retry(&policy.event, event, first_id, first),
+        Some(first) if !policy.shares_event_ids() => retry(policy, event, first_id, first),
         Some(_) => {
             event.id = Some(id);
             Ok(Precedent::OtherPolicy)
@@ -110,17 +110,17 @@ fn find(
 }
 
 fn retry(
-    event_table: &EventTable,
+    policy: &Policy,
     event: &Event,
     id: DecisionId,
     stored: StoredDecision<'static>,
 ) -> Result<Precedent, Abort> {
-    let decision = previous_decision(event_table, event, stored)?;
+    let decision = previous_decision(policy, event, stored)?;
     Ok(Precedent::Retry(Box::new(IdentifiedDecision { id, decision })))
 }
 
 fn previous_decision(
-    event_table: &EventTable,
+    Policy { id: PolicyId { ruleset, .. }, event: event_table, .. }: &Policy,
     event: &Event,
     mut stored: StoredDecision<'static>,
 ) -> Result<StoredDecision<'static>, Abort> {
@@ -148,8 +148,15 @@ fn previous_decision(
         let id_name = &event_table.names[id];
         let id = &event.values[id];
 
+        // The decision lacks the fields from which the column was computed, so nothing tells the two apart.
+        let advice = if stored.ruleset != *ruleset && event_table.assignment(position).is_some() {
+            ", which earlier rules computed; if this is a retry, look up that decision instead of sending it \
+             with a new ID"
+        } else {
+            "; use a unique ID for each event"
+        };
         return Err(Abort::user(format!(
-            "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
+            "{id_name} {id} was already decided with a different {name}{advice}"
         )));
     }
 
