@@ -132,11 +132,11 @@ fn procedures_cannot_store_personal_values_unmasked() {
     let server = Server::with(&secured());
     run_sql(
         &server,
-        "CREATE TABLE people (id INTEGER, email VARCHAR(40) PERSONAL, phone VARCHAR(40));
+        "CREATE TABLE people (id INTEGER, email VARCHAR(40) PERSONAL, phone VARCHAR(40), born INTEGER PERSONAL);
          CREATE STREAM notes (text VARCHAR(99))",
     );
     let create = |body: &str| {
-        let head = "CREATE PROCEDURE p(given text) LANGUAGE plpgsql AS $$ DECLARE a text; b text; r record;";
+        let head = "CREATE PROCEDURE p(given text, year int) LANGUAGE plpgsql AS $$ DECLARE a text; b text; r record;";
         postgres(&server, "admin").query(&format!("{head} BEGIN {body} END $$"))
     };
 
@@ -149,6 +149,10 @@ fn procedures_cannot_store_personal_values_unmasked() {
         "INSERT INTO notes VALUES (given); INSERT INTO people (email) VALUES (lower(trim(given)));",
         "INSERT INTO notes VALUES (given); a := lower(given); b := a; UPDATE people SET email = b;",
         "INSERT INTO people (email) SELECT e FROM (SELECT given || 'x' AS e) s; INSERT INTO notes VALUES (given);",
+        "PERFORM email::bigint FROM people; EXCEPTION WHEN others THEN INSERT INTO notes VALUES (SQLERRM);",
+        "INSERT INTO people (email) VALUES (given); EXCEPTION WHEN others THEN
+            GET STACKED DIAGNOSTICS a = PG_EXCEPTION_DETAIL; INSERT INTO notes VALUES (a);",
+        "UPDATE people SET born = coalesce(nullif(year, 0), born); INSERT INTO notes VALUES (year::text);",
     ] {
         let response = create(body);
         assert!(response.contains("NOTES.TEXT would store a personal value unmasked"), "{body}: {response}");
@@ -172,8 +176,10 @@ fn procedures_cannot_store_personal_values_unmasked() {
         END",
     );
 
-    let response =
-        create("SELECT phone INTO a FROM people WHERE email = given; INSERT INTO notes VALUES (a);");
+    let response = create(
+        "SELECT phone INTO a FROM people WHERE email = given; INSERT INTO notes VALUES (a);
+        EXCEPTION WHEN others THEN INSERT INTO notes VALUES (SQLSTATE);",
+    );
     assert!(!response.contains("would"), "{response}");
 
     let mask_phone = "ALTER TABLE people ALTER COLUMN phone SET PERSONAL";

@@ -59,7 +59,7 @@ pub fn compile(
         if inferred_tokens.len() != known {
             // The new types can change the slots of record fields.
             personal.take();
-        } else if personal.get_mut().settle(program.signature.parameters.len()) {
+        } else if personal.get_mut().settle(&program) {
             return Ok(program);
         }
     }

@@ -4,8 +4,12 @@
 //! A parameter is personal if its value reaches a personal column, also through other variables.
 
 use super::{Binding, Compiler};
-use crate::program::{Slot, Value};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::program::{Program, Slot, Value};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+    ops::Range,
+};
 use tollgate_schema::catalog::TableId;
 use tollgate_sql::Write;
 
@@ -19,6 +23,8 @@ pub(super) struct PersonalVariables {
     sources: BTreeMap<Slot, BTreeSet<Slot>>,
     /// The variables whose values this compilation has stored in personal columns.
     stored: Vec<Slot>,
+    /// The variables that have the texts of caught errors in this compilation.
+    error_texts: Vec<Slot>,
 }
 
 impl PersonalVariables {
@@ -33,13 +39,20 @@ impl PersonalVariables {
 
     /// Ends a compilation. Returns `false` if it must be repeated, because it read a variable before that was
     /// known to be personal.
-    pub(super) fn settle(&mut self, parameters: usize) -> bool {
+    pub(super) fn settle(&mut self, program: &Program) -> bool {
+        let parameters = program.signature.parameters.len();
         while let Some(slot) = self.stored.pop() {
             self.slots.extend((slot < parameters).then_some(slot));
             self.stored.extend(self.sources.remove(&slot).unwrap_or_default());
         }
 
-        std::mem::take(&mut self.assumed_public).is_disjoint(&self.slots)
+        // An error can quote any value that the procedure handles.
+        let error_texts = take(&mut self.error_texts);
+        if !self.slots.is_empty() || !program.personal_reads.is_empty() {
+            self.slots.extend(error_texts);
+        }
+
+        take(&mut self.assumed_public).is_disjoint(&self.slots)
     }
 }
 
@@ -53,6 +66,11 @@ impl Compiler<'_> {
         if is_personal {
             personal.slots.insert(slot);
         }
+    }
+
+    /// Records that variables receive the texts of a caught error.
+    pub(super) fn track_error_texts(&self, slots: Range<Slot>) {
+        self.personal.borrow_mut().error_texts.extend(slots);
     }
 
     /// Like [`Compiler::track_personal_write`], for an argument that a routine stores in these columns.

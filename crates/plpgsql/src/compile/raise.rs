@@ -115,7 +115,9 @@ impl Compiler<'_> {
             return Ok(handlers);
         }
 
-        let outer = self.caught.replace(self.scalars.len());
+        let sqlstate = self.scalars.len();
+        let outer = self.caught.replace(sqlstate);
+        self.track_error_texts(sqlstate + 1..sqlstate + ERROR_FIELDS.len());
         for name in ["sqlstate", "sqlerrm"].into_iter().chain(std::iter::repeat("")).take(ERROR_FIELDS.len())
         {
             self.declare_scalar(name, SqlType::Text)?;

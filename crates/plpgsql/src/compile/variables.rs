@@ -402,6 +402,8 @@ impl Compiler<'_> {
     pub(super) fn assign_slot(&mut self, token: Token<'_>, binding: Binding, slot: Slot) -> Result<()> {
         let value = Value::new(Expression::variable(slot), self.scalars[slot].sql_type);
         let target = self.target(token, binding, value.sql_type)?;
+        let is_personal = self.personal.borrow_mut().read(slot);
+        self.track_personal_assignment(binding, is_personal, &[slot]);
         self.emit(token, Action::Assign(target, value));
         Ok(())
     }

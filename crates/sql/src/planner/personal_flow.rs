@@ -48,7 +48,7 @@ impl Planner<'_> {
     }
 
     /// Returns the parameters of a stored procedure's statement from which a value derives. One that is not
-    /// text counts only if it is unchanged, so that adding an amount to a personal balance leaves it public.
+    /// text counts only by itself, so that adding an amount to a personal balance leaves it public.
     pub(super) fn source_parameters(&self, expr: &Expr) -> Slots {
         let mut found = Slots::new();
         if !self.context.is_stored_procedure {
@@ -56,16 +56,20 @@ impl Planner<'_> {
         }
 
         let State { parameters, source_parameters, .. } = &self.state;
+        let parameters_of = |slot: Slot| {
+            let own = (slot < parameters.len()).then_some(slot);
+            own.into_iter().chain(source_parameters.get(&slot).into_iter().flatten().copied())
+        };
+        let may_be_text = |slot: &Slot| {
+            let sql_type = parameters[*slot].sql_type;
+            sql_type == SqlType::Unknown || is_textual(sql_type)
+        };
+
+        visit_whole_sources(expr, &mut |slot| found.extend(parameters_of(slot)));
         any_source(expr, &mut |slot| {
-            found.extend((slot < parameters.len()).then_some(slot));
-            found.extend(source_parameters.get(&slot).into_iter().flatten());
+            found.extend(parameters_of(slot).filter(may_be_text));
             false
         });
-
-        if !matches!(expr, Expr::Slot(_)) {
-            let may_be_text = |sql_type| sql_type == SqlType::Unknown || is_textual(sql_type);
-            found.retain(|slot| may_be_text(parameters[*slot].sql_type));
-        }
 
         found
     }
@@ -120,6 +124,27 @@ fn any_source(expr: &Expr, is_found: &mut dyn FnMut(Slot) -> bool) -> bool {
         Expr::Compare(..) | Expr::Identical(_) | Expr::IsNull(_) => false,
         Expr::Any(..) | Expr::In(..) | Expr::InSubquery(..) => false,
         _ => expr.operands().iter().any(|part| any_source(part, is_found)),
+    }
+}
+
+/// Visits the slots from each of which alone `expr` can get its value.
+fn visit_whole_sources(expr: &Expr, visit: &mut dyn FnMut(Slot)) {
+    let parts: Vec<&Expr> = match expr {
+        Expr::Slot(slot) => return visit(*slot),
+        Expr::Subquery(_, subquery) => return subquery.column.into_iter().for_each(visit),
+        Expr::Case(parts) => parts.iter().skip(1).step_by(2).chain(parts.last()).collect(),
+        Expr::Coalesce(parts) | Expr::Array(parts) => parts.iter().collect(),
+        Expr::Call(function, parts)
+            if parts.len() == 1 || matches!(&*function.name, "greatest" | "least") =>
+        {
+            parts.iter().collect()
+        }
+        Expr::Cast(part, _) => vec![part],
+        _ => return,
+    };
+
+    for part in parts {
+        visit_whole_sources(part, visit);
     }
 }
 
