@@ -34,7 +34,7 @@ pub(crate) struct Reader(Infallible);
 
 impl Reader {
     pub(crate) fn new(schema: Schema, _: Arc<Selection>) -> Reader {
-        Reader(schema.0)
+        match schema.0 {}
     }
 
     pub(crate) fn skip_indexes<'d>(&self, _: &'d [u8]) -> &'d [u8] {
