@@ -394,6 +394,19 @@ impl<T: Default> Queue<T> {
         }
     }
 
+    /// Returns a keyed entry that has waited for the disk to its place among the new ones, so that it can
+    /// share a job with them.
+    pub(crate) fn unpark(&mut self, id: EntryId) {
+        let entry = &mut self.entries[id];
+        debug_assert!(entry.is_keyed && entry.has_started, "the entry is not parked");
+        entry.has_started = false;
+
+        let candidate = Candidate { id, locks: entry.locks, home: entry.home };
+        let ticket = entry.ticket;
+        let index = self.keyed.partition_point(|other| self.entries[other.id].ticket < ticket);
+        self.keyed.insert(index, candidate);
+    }
+
     /// Removes a started entry and unblocks its successors.
     pub(crate) fn remove(&mut self, id: EntryId) {
         debug_assert!(self.entries[id].has_started, "the entry has not run");
@@ -483,7 +496,11 @@ mod tests {
                     }
                     1 => {
                         for id in parked.drain(..) {
-                            queue.resume(id);
+                            if queue.entry(id).is_keyed && rng.random() {
+                                queue.unpark(id);
+                            } else {
+                                queue.resume(id);
+                            }
                         }
                     }
                     2 => {

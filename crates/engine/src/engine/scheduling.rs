@@ -474,7 +474,7 @@ impl Engine {
     }
 
     pub fn resume(&mut self, call: ParkedCall) {
-        self.queue.resume(call.id);
+        self.queue.unpark(call.id);
     }
 }
 
