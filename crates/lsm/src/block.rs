@@ -12,8 +12,9 @@ use zstd::bulk::{Compressor, Decompressor};
 pub(crate) const FLUSH_LEVEL: i32 = 1;
 /// The zstd level of a merge or purge.
 pub(crate) const COMPACTION_LEVEL: i32 = 3;
-/// Size of the entries below which compression gains too little for its fixed cost.
-const COMPRESSED_BYTES_MIN: usize = 2 << 10;
+/// Size of the entries below which a block is not compressed. That includes the blocks that are kept small
+/// for lookups, because decompressing one would take several times as long as reading it.
+const COMPRESSED_BYTES_MIN: usize = 6 << 10;
 /// Length of the start of a key or value that is searched for the time.
 const SEARCHED_BYTES: usize = 512;
 const COLUMNS: usize = 8;

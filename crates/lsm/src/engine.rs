@@ -37,7 +37,7 @@ const CACHE_SHARDS: usize = 16;
 /// The sizes of the units of storage. Files can be read with any sizes.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// The uncompressed size of a block. Larger blocks compress better, but slow down uncached lookups.
+    /// The uncompressed size of a full block. Larger blocks compress better, but slow down uncached lookups.
     pub(crate) block_bytes: usize,
     /// The size at which a file or a compaction step ends.
     pub(crate) file_bytes: u64,
@@ -51,6 +51,16 @@ impl Sizes {
         Sizes { block_bytes: 12 << 10, file_bytes: 32 << 20, window_bytes_min: 1 << 20 };
     /// Sizes with which little data behaves like a large tree, for tests.
     pub const TINY: Sizes = Sizes { block_bytes: 256, file_bytes: 4 << 10, window_bytes_min: 2 << 10 };
+
+    /// Returns the size from which a block ends between two prefixes that are read as ranges.
+    pub(crate) fn small_block_bytes(self) -> usize {
+        self.block_bytes / 6
+    }
+
+    /// Returns the size of an index block. Smaller ones would enlarge the roots, which stay in memory.
+    pub(crate) fn index_block_bytes(self) -> usize {
+        self.block_bytes / 3
+    }
 
     /// Returns the uncompressed size that is too small to justify another file or a rewrite.
     pub(crate) fn negligible_bytes(self) -> u64 {
@@ -103,7 +113,7 @@ impl Engine {
         Arc::new(Engine {
             files,
             sizes,
-            blocks: cache(cache_bytes / sizes.block_bytes as u64, cache_bytes, BlockWeighter),
+            blocks: cache(cache_bytes / sizes.index_block_bytes() as u64, cache_bytes, BlockWeighter),
             descriptors: cache(OPEN_FILES_MAX, OPEN_FILES_MAX, UnitWeighter),
             tables: Mutex::default(),
             filter_bytes: 0.into(),

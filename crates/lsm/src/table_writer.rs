@@ -1,7 +1,7 @@
 //! Writing of table files. Unfinished files are removed when their writer is dropped.
 
 use crate::{
-    Engine, TEMPORARY,
+    Engine, Sizes, TEMPORARY,
     block::{BlockBuilder, raw_bytes},
     distribution::{Sampler, Span},
     encoding::checksum,
@@ -20,7 +20,7 @@ use std::{
     },
 };
 use tollgate_disk::{DataFile, DiskFile, WriteThrottle};
-use tollgate_storage::tier::{Change, time_of_key};
+use tollgate_storage::tier::{Change, TIME_BYTES, time_of_key};
 use zstd::bulk::Compressor;
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -136,7 +136,7 @@ struct TableWriter {
     file: OwnedFile,
     path: PathBuf,
     buffer: Vec<u8>,
-    block_bytes: usize,
+    sizes: Sizes,
     /// The unfinished block of each level, and the times of the entries below it.
     levels: [(BlockBuilder, Span); 3],
     footer: Footer,
@@ -155,7 +155,7 @@ impl TableWriter {
             file,
             path,
             buffer: Vec::new(),
-            block_bytes: engine.sizes.block_bytes,
+            sizes: engine.sizes,
             levels: Default::default(),
             footer: Footer::default(),
             hashes: Vec::new(),
@@ -168,8 +168,15 @@ impl TableWriter {
     }
 
     fn push(&mut self, entry: Change<'_>, compressor: &mut Compressor<'_>) -> io::Result<()> {
+        assert!(*entry.key > *self.footer.last_key, "keys must be strictly ascending");
+
+        // A read of a history takes a few entries from each run, and must decode the rest of their blocks.
+        let is_read_as_range = entry.prefix_len + TIME_BYTES < entry.key.len();
+        if is_read_as_range && !self.footer.last_key.starts_with(&entry.key[..entry.prefix_len]) {
+            self.finish_blocks([self.sizes.small_block_bytes(), self.sizes.index_block_bytes()], compressor)?;
+        }
+
         let footer = &mut self.footer;
-        assert!(*entry.key > *footer.last_key, "keys must be strictly ascending");
         if footer.entries == 0 {
             footer.first_key = entry.key.into();
         }
@@ -189,13 +196,13 @@ impl TableWriter {
         let (block, times) = &mut self.levels[DATA];
         block.push(entry);
         *times = times.union(Span::at(time_of_key(entry.key)));
-        self.finish_blocks(self.block_bytes, compressor)
+        self.finish_blocks([self.sizes.block_bytes, self.sizes.index_block_bytes()], compressor)
     }
 
-    /// Writes the blocks that have at least `bytes_min`, and adds them to the level above.
-    fn finish_blocks(&mut self, bytes_min: usize, compressor: &mut Compressor<'_>) -> io::Result<()> {
+    /// Writes the blocks that have at least the `bytes_min` of their level, and adds them to the level above.
+    fn finish_blocks(&mut self, bytes_min: [usize; 2], compressor: &mut Compressor<'_>) -> io::Result<()> {
         for level in [DATA, INDEX] {
-            if self.levels[level].0.raw_bytes < bytes_min {
+            if self.levels[level].0.raw_bytes < bytes_min[level] {
                 continue;
             }
 
@@ -241,7 +248,7 @@ impl TableWriter {
     }
 
     fn finish(mut self, engine: &Arc<Engine>, compressor: &mut Compressor<'_>) -> io::Result<Arc<Table>> {
-        self.finish_blocks(1, compressor)?;
+        self.finish_blocks([1, 1], compressor)?;
 
         let lines = filter::build(&self.hashes, self.file.entry.id, self.offset());
         self.footer.filter_offset = self.offset();
