@@ -209,6 +209,9 @@ pub(crate) struct CheckoutArgs {
     /// Size of the policy
     #[arg(long, default_value = "small")]
     pub(crate) variant: checkout::Variant,
+    /// State of Tollgate's node in the production variant. Unless it is fresh, only batches are measured
+    #[arg(long, default_value = "fresh", conflicts_with = "contenders")]
+    pub(crate) age: checkout::Age,
     /// Number of checkouts that the production variant loads first, spread over 35 days
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u32).range(10_000..=100_000_000))]
     pub(crate) history: u32,

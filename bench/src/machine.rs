@@ -117,6 +117,24 @@ pub(crate) fn cpu_seconds(process_id: u32) -> f64 {
     ticks as f64 / TICKS_PER_SECOND
 }
 
+/// Makes the next reads of the files in `directory` go to the device. Pages that are not synced yet remain.
+#[allow(unsafe_code, reason = "posix_fadvise has no safe wrapper among our dependencies")]
+pub(crate) fn evict_from_page_cache(directory: &std::path::Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        // Compaction may have removed the file.
+        let Ok(file) = std::fs::File::open(entry?.path()) else { continue };
+        let descriptor = std::os::fd::AsRawFd::as_raw_fd(&file);
+
+        // SAFETY: the descriptor is open, and the call accesses no memory.
+        let code = unsafe { libc::posix_fadvise(descriptor, 0, 0, libc::POSIX_FADV_DONTNEED) };
+        if code != 0 {
+            return Err(std::io::Error::from_raw_os_error(code));
+        }
+    }
+
+    Ok(())
+}
+
 /// Returns the CPU time used by this process.
 pub(crate) fn generator_cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();

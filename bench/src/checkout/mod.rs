@@ -2,6 +2,7 @@
 //! Tollgate, Redis and PostgreSQL. Every system receives the same requests, and every response is compared
 //! with a reference model.
 
+mod age;
 mod batches;
 pub(crate) mod gateway;
 mod import;
@@ -9,6 +10,8 @@ mod production;
 pub(crate) mod soak;
 mod systems;
 mod workload;
+
+pub(crate) use age::Age;
 
 use crate::{
     cli::CheckoutArgs,
@@ -95,6 +98,7 @@ struct Scenario {
     function: String,
     /// The rules as a PostgreSQL function.
     sql: Option<&'static str>,
+    age: Age,
     /// The checkouts that are loaded first. They have no expected responses.
     history: Vec<Checkout>,
     verified: Vec<Checkout>,
@@ -113,6 +117,7 @@ impl Scenario {
             policy: POLICY.to_owned(),
             function: include_str!("checkout.lua").to_owned(),
             sql: Some(include_str!("checkout.sql")),
+            age: Age::Fresh,
             history: Vec::new(),
             verified: workload.take(&workload::VERIFIED, args.verify),
             timed: workload.take(&workload::TIMED, args.checkouts + args.paced),
@@ -121,7 +126,13 @@ impl Scenario {
 }
 
 pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
+    ensure!(
+        args.age == Age::Fresh || args.variant == Variant::Production,
+        "--age needs --variant production"
+    );
+
     let contenders = match (&args.contenders[..], args.variant) {
+        _ if args.age != Age::Fresh => &[Kind::TollgateLines, Kind::RedisPipelined],
         ([], Variant::Small) => Kind::value_variants(),
         ([], Variant::Production) => {
             &[Kind::Tollgate, Kind::Redis, Kind::TollgateLines, Kind::RedisPipelined]

@@ -15,7 +15,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// The history is longer than the longest window, so that checkouts leave every window.
-const HISTORY_MS: i64 = 35 * DAY_MS;
+pub(super) const HISTORY_MS: i64 = 35 * DAY_MS;
 /// The average number of checkouts per card in the history.
 const CHECKOUTS_PER_CARD: u32 = 10;
 /// The number of checkouts, at the end of the history, from which the thresholds are computed.
@@ -272,6 +272,7 @@ pub(super) fn scenario(args: &CheckoutArgs) -> Scenario {
         policy: policy(&features, &rules),
         function: function(&features, &rules),
         sql: None,
+        age: args.age,
         history,
         verified,
         timed,

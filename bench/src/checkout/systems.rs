@@ -1,6 +1,6 @@
 //! The checkout policy on Tollgate, Redis and PostgreSQL. All three sync their log before they respond.
 
-use super::{Kind, Scenario, batches, gateway, import, workload::Checkout};
+use super::{Age, Kind, Scenario, age, batches, gateway, import, workload::Checkout};
 use crate::{
     contenders::{
         Contender, Options,
@@ -37,6 +37,8 @@ const LOAD_BATCH: usize = 1_000;
 pub(super) enum System {
     /// A node, and the broker that it imports from.
     Tollgate(Tollgate, Option<Broker>),
+    /// A node that is not [fresh](Age::Fresh).
+    Aged(Tollgate, Age),
     Redis(Redis, Option<Gateway>),
     Postgres(Postgres),
 }
@@ -84,17 +86,25 @@ impl System {
             | Kind::TollgateKafka
             | Kind::TollgateImport => {
                 let mut node = Tollgate::start(options, "sync", Purpose::Speed)?;
+                let is_aged = scenario.age != Age::Fresh;
+                if is_aged {
+                    age::limit_memory(&mut node)?;
+                }
+
                 let directory = tempfile::tempdir()?;
                 let pack = directory.path().join("checkouts");
                 let policy = format!("{}\n[kafka]\ntopic = {:?}\n", scenario.policy, batches::TOPIC);
                 std::fs::create_dir(&pack)?;
-                std::fs::write(pack.join("schema.sql"), SCHEMA)?;
+                std::fs::write(
+                    pack.join("schema.sql"),
+                    if is_aged { age::with_ttl(SCHEMA) } else { SCHEMA.to_owned() },
+                )?;
                 std::fs::write(pack.join("checkout.toml"), policy)?;
 
                 node.deploy(&pack)?;
                 let broker = (kind == Kind::TollgateImport).then(|| import::start(&mut node)).transpose()?;
                 batches::volt(&node, &scenario.history, LOAD_BATCH)?;
-                System::Tollgate(node, broker)
+                if is_aged { System::Aged(node, scenario.age) } else { System::Tollgate(node, broker) }
             }
             Kind::Redis | Kind::RedisHttp | Kind::RedisPipelined => {
                 let redis = Redis::start(Persistence::Always, Form::Packed)?;
@@ -119,7 +129,7 @@ impl System {
 
     pub(super) fn version(&self) -> String {
         match self {
-            System::Tollgate(node, _) => node.version(),
+            System::Tollgate(node, _) | System::Aged(node, _) => node.version(),
             System::Redis(redis, gateway) => {
                 let front = if gateway.is_some() { ", behind hyper" } else { "" };
                 format!("Redis {}, Lua function, AOF, appendfsync always{front}", redis.version)
@@ -131,7 +141,7 @@ impl System {
     /// Returns the CPU time that all of the system's processes have used, apart from an external broker.
     pub(super) fn cpu_seconds(&self) -> f64 {
         match self {
-            System::Tollgate(node, _) => machine::cpu_seconds(node.process_id()),
+            System::Tollgate(node, _) | System::Aged(node, _) => machine::cpu_seconds(node.process_id()),
             System::Redis(redis, gateway) => {
                 let front = gateway.as_ref().map_or(0.0, |gateway| machine::cpu_seconds(gateway.server.id()));
                 machine::cpu_seconds(redis.process_id()) + front
@@ -148,7 +158,7 @@ impl System {
     pub(super) fn connect(&self) -> Result<Connection<Vec<u8>>> {
         let http = |address| Connection::new(TcpStream::connect(address)?, Box::new(HttpCodec));
         match self {
-            System::Tollgate(node, _) => http(node.http()),
+            System::Tollgate(node, _) | System::Aged(node, _) => http(node.http()),
             System::Redis(_, Some(gateway)) => http(gateway.address),
             System::Redis(redis, None) => {
                 Connection::new(redis.connect()?, Box::new(PreEncoded(RespCodec(Form::Packed))))
@@ -163,7 +173,9 @@ impl System {
     pub(super) fn encode(&self, checkout: &Checkout) -> Vec<u8> {
         let Checkout { id, card, device, merchant, cents, at_ms, .. } = checkout;
         match self {
-            System::Tollgate(..) | System::Redis(_, Some(_)) => post("/checkout", &to_json(checkout)),
+            System::Tollgate(..) | System::Aged(..) | System::Redis(_, Some(_)) => {
+                post("/checkout", &to_json(checkout))
+            }
             System::Redis(_, None) => checkout.redis_command(),
             System::Postgres(_) => {
                 let [id, card, device, merchant] = [id, card, device, merchant].map(String::as_bytes);
@@ -191,6 +203,7 @@ impl System {
                 import::send(node, broker, checkouts, size).map(|()| None)
             }
             (System::Tollgate(node, _), _) => batches::json_lines(node, checkouts, size).map(Some),
+            (System::Aged(node, age), _) => age::send_batches(node, *age, checkouts, size).map(Some),
             (System::Redis(redis, _), _) => batches::redis(redis, checkouts, size).map(Some),
             (System::Postgres(_), _) => bail!("PostgreSQL is not measured with batches"),
         }
@@ -206,6 +219,10 @@ impl System {
     pub(super) fn checkpoint(&self) -> Result<()> {
         match self {
             System::Tollgate(node, _) => node.post("/api/v1/admin/snapshot", "{}"),
+            System::Aged(node, _) => {
+                node.post("/api/v1/admin/snapshot", "{}")?;
+                age::wait_until_idle(node)
+            }
             System::Redis(..) => Ok(()),
             System::Postgres(postgres) => postgres.execute("CHECKPOINT"),
         }
