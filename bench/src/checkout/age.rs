@@ -9,7 +9,7 @@ use crate::{
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use std::{thread, time::Duration};
+use std::time::Duration;
 use tollgate_sys::clock;
 
 /// The number of checkouts after which the TTL is shortened again.
@@ -84,7 +84,7 @@ fn count_rows(node: &Tollgate) -> Result<u64> {
 pub(super) fn wait_until_idle(node: &Tollgate) -> Result<()> {
     let is_idle = |_| {
         let before = machine::cpu_seconds(node.process_id());
-        thread::sleep(IDLE_TIME);
+        crate::clock::pause(IDLE_TIME);
         machine::cpu_seconds(node.process_id()) - before < IDLE_CPU_SECONDS
     };
 

@@ -173,13 +173,12 @@ mod tests {
 
         let load = CpuLoad::start();
         let before = cpu_ms();
-        let mut sum = 0u64;
         while cpu_ms() == before {
-            sum = sum.wrapping_add((0..10_000u64).sum());
+            std::hint::black_box((0..10_000u64).sum::<u64>());
         }
 
         load.end_interval();
-        assert!(cpu_ms() > before && load.percent() > 0 && sum > 0);
+        assert!(cpu_ms() > before && load.percent() > 0);
         assert!(memory().anonymous_bytes > 0 && machine_bytes() > memory().resident_bytes);
     }
 }
