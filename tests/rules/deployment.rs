@@ -494,7 +494,7 @@ fn retry_by_event_id_gets_its_decision_after_bounds_and_defaults_change() {
         let deploy = |below: i32, channel: &str| {
             let schema = format!(
                 "CREATE TABLE pays (card VARCHAR(8) NOT NULL, id INTEGER NOT NULL, at TIMESTAMP NOT NULL,
-                    cents BIGINT NOT NULL, fee BIGINT, channel VARCHAR(8) DEFAULT '{channel}');
+                    cents BIGINT NOT NULL, fee BIGINT, channel VARCHAR(8) DEFAULT {channel});
                 PARTITION TABLE pays ON COLUMN card;
                 CREATE INDEX pays_of_card ON pays (card, at);"
             );
@@ -525,11 +525,11 @@ fn retry_by_event_id_gets_its_decision_after_bounds_and_defaults_change() {
             (reply.status, reply.body)
         };
 
-        deploy(1000, "web");
+        deploy(1000, "NULL");
         let originals = [pay(1, 500, 1), pay(2, 1, 500)];
         assert!(originals.iter().all(|(status, _)| *status == 200), "{originals:?}");
 
-        deploy(100, "app");
+        deploy(100, "'app'");
         assert_eq!([pay(1, 500, 1), pay(2, 1, 500)], originals);
         assert_eq!(pay(1, 50, 1).0, 409);
         assert_eq!(pay(1, 500, 2).1.contains("which earlier rules computed"), fee == "tip");
@@ -540,7 +540,16 @@ fn retry_by_event_id_gets_its_decision_after_bounds_and_defaults_change() {
 
         let other_channel = json!({ "card": "c", "id": 1, "cents": 500, "extra": 1, "channel": "app" });
         assert_eq!(server.post("/pay", &other_channel.to_string()).status, 409);
-        assert_eq!(server.volt_sql("SELECT COUNT(*) FROM pays"), Some(Value::BigInt(2)));
+
+        // Another event could have sent the former default, so the retry has to state it.
+        let original = pay(5, 1, 1);
+        deploy(100, "'web'");
+        let (status, body) = pay(5, 1, 1);
+        assert!(status == 409 && body.contains("send the former value"), "{body}");
+
+        let stated = json!({ "card": "c", "id": 5, "cents": 1, "extra": 1, "channel": "app" });
+        assert_eq!(server.post("/pay", &stated.to_string()).body, original.1);
+        assert_eq!(server.volt_sql("SELECT COUNT(*) FROM pays"), Some(Value::BigInt(3)));
     }
 }
 

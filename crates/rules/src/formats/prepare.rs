@@ -230,8 +230,8 @@ fn token(
         .map_err(|reason| slot_error(table, slot, reason.to_string()))
 }
 
-/// Returns the event's parameters. Those that take their default stay NULL, so that a retry is recognized
-/// whatever the default is by then.
+/// Returns the event's parameters. Those that take their default stay NULL, so that the transaction
+/// knows which were omitted.
 fn compute(
     table: &EventTable,
     inputs: &ComputedInputs,

@@ -127,15 +127,17 @@ fn previous_decision(
     let values = stored.event_for(event_table);
 
     let parameter_count = event_table.parameters.len();
+    let is_omitted = |position: usize| event.omitted.contains(&(position as u16));
     let differs = |position: &usize| {
+        // The original has omitted a NULL too. A default of the current time differs on every retry.
+        let is_default = || values[*position].is_null() || event_table.now_values.contains(position);
         let is_blank_key = || event_table.text_keys.contains(position) && is_blank(&values[*position]);
         values.get(*position) != event.values.get(*position)
                 // A stored key can be blank, if its column did not identify an entity at the time.
                 && !(is_blank_key() && event.values[*position] == event_table.defaults[*position])
                 // Ignore columns that were added after the original call.
                 && stored.has_column(event_table, *position)
-                // A default can be the current time, or can have changed.
-                && !event.omitted.contains(&(*position as u16))
+                && !(is_omitted(*position) && is_default())
                 // A new exchange rate must not turn a retry into a different event.
                 && event_table.assignment(*position).is_none_or(|assignment| !assignment.is_redundant)
                 // The stored time may be the arrival time instead of the one that was sent.
@@ -148,10 +150,12 @@ fn previous_decision(
         let id_name = &event_table.names[id];
         let id = &event.values[id];
 
-        // The decision lacks the fields from which the column was computed, so nothing tells the two apart.
+        // A decision lacks the fields as they were sent, so it cannot tell these retries from other events.
         let advice = if stored.ruleset != *ruleset && event_table.assignment(position).is_some() {
             ", which earlier rules computed; if this is a retry, look up that decision instead of sending it \
              with a new ID"
+        } else if is_omitted(position) {
+            ", which this event omits; if this is a retry and the DEFAULT has changed, send the former value"
         } else {
             "; use a unique ID for each event"
         };
