@@ -108,7 +108,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// What may have copied the subject's data.
+/// The policies and tables that determine where an erasure searches for copies of the subject's data.
 #[derive(Clone, Copy)]
 pub struct CopySources<'a> {
     pub policies: &'a Policies,

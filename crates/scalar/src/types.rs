@@ -261,7 +261,8 @@ pub struct Column {
     /// Whether the value derives from a `PERSONAL` column. Only planning needs it.
     #[serde(skip)]
     pub is_personal: bool,
-    /// The variables or parameters of a stored procedure from which the value derives. Likewise.
+    /// The variables or parameters of a stored procedure from which the value derives. Only planning
+    /// needs them.
     #[serde(skip)]
     pub variables: Vec<usize>,
 }

@@ -129,7 +129,8 @@ fn previous_decision(
     let parameter_count = event_table.parameters.len();
     let is_omitted = |position: usize| event.omitted.contains(&(position as u16));
     let differs = |position: &usize| {
-        // The original has omitted a NULL too. A default of the current time differs on every retry.
+        // A stored NULL means that the original call omitted the field too. A default of the current
+        // time differs on every retry.
         let is_default = || values[*position].is_null() || event_table.now_values.contains(position);
         let is_blank_key = || event_table.text_keys.contains(position) && is_blank(&values[*position]);
         values.get(*position) != event.values.get(*position)
@@ -150,7 +151,7 @@ fn previous_decision(
         let id_name = &event_table.names[id];
         let id = &event.values[id];
 
-        // A decision lacks the fields as they were sent, so it cannot tell these retries from other events.
+        // A decision does not store the fields as they were sent, so such a retry looks like a reused ID.
         let advice = if stored.ruleset != *ruleset && event_table.assignment(position).is_some() {
             ", which earlier rules computed; if this is a retry, look up that decision instead of sending it \
              with a new ID"
